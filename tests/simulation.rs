@@ -5,7 +5,6 @@
 use ringdove_sim::campaign::Campaign;
 use ringdove_sim::cases::Checker;
 use ringdove_sim::scenario::Scenario;
-use ringdove_sim::terms::FaultMode;
 use ringdove_sim::testing::seed_count;
 
 /// With the system allocator, the simulation would spend a tenth of its time on allocation.
@@ -34,20 +33,4 @@ fn the_same_seed_gives_the_same_run() {
         let scenario = Scenario { fault_s: 10, ..Scenario::new(seed) };
         assert_eq!(scenario.run(), scenario.run(), "seed {seed}");
     }
-}
-
-#[test]
-fn directories_of_earlier_levels_are_migrated() {
-    let failures: Vec<String> = (0..seed_count(5))
-        .filter(|seed| std::env::var("ONLY").map_or(true, |only| only == seed.to_string()))
-        .filter(|&seed| {
-            matches!(Scenario::new(seed).fault_mode(), FaultMode::Survivable | FaultMode::Outages)
-        })
-        .filter_map(|seed| {
-            let level = ringdove_core::ids::Level(2 + (seed % 5) as u16);
-            let result = Scenario { fault_s: 20, ..Scenario::new(seed) }.run_migration(level);
-            Some(format!("seed {seed} at level {level}: {:.600}", result.err()?.to_string()))
-        })
-        .collect();
-    assert!(failures.is_empty(), "{}", failures.join("\n"));
 }

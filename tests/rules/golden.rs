@@ -2,7 +2,8 @@
 //! bytes in hexadecimal, and the decoded value as text. This build must decode the same values from the bytes, and encode
 //! them to the same bytes.
 //!
-//! The files of the levels in [`RELEASED`] belong to releases, and must not change.
+//! The files of the levels in [`RELEASED`] belong to releases, and must not change. Those below [`Level::OLDEST`] keep only the
+//! samples that are stored, or that no later file has.
 //! `cargo test --test rules golden::record -- --ignored` writes the file of the newest level, unless that level is released.
 //! Samples are random bytes that the build decodes as a message, a record or another kind, and encodes to the same bytes.
 
@@ -408,38 +409,25 @@ fn compare(level: Level, as_then: fn(&str) -> String) {
             None => differ.push(format!("{line}\n  is no longer understood")),
         }
     }
-    assert!(recorded.lines().count() > 100);
+    assert!(recorded.lines().count() >= 40);
     assert!(differ.is_empty(), "{} of the samples:\n{}", differ.len(), differ.join("\n"));
 }
 
+/// The first release has the only samples of the oldest messages, which are still sent.
 #[test]
 fn what_the_first_release_says_is_understood_and_said_the_same_way() {
-    compare(Level::FIRST, without_added);
+    compare(Level(2), without_added);
 }
 
 #[test]
-fn what_is_new_at_level_3_is_understood_and_said_as_recorded() {
+fn what_earlier_levels_have_stored_is_understood_and_encoded_as_recorded() {
     compare(Level(3), without_level_4);
+    (4..Level::OLDEST.0).for_each(|level| compare(Level(level), str::to_owned));
 }
 
 #[test]
-fn what_is_new_at_level_4_is_understood_and_said_as_recorded() {
-    compare(Level(4), str::to_owned);
-}
-
-#[test]
-fn what_is_new_at_level_5_is_understood_and_said_as_recorded() {
-    compare(Level(5), str::to_owned);
-}
-
-#[test]
-fn what_is_new_at_level_6_is_understood_and_said_as_recorded() {
-    compare(Level(6), str::to_owned);
-}
-
-#[test]
-fn what_is_new_at_level_7_is_understood_and_said_as_recorded() {
-    compare(Level(7), str::to_owned);
+fn what_the_previous_release_says_is_understood_and_said_as_recorded() {
+    compare(Level::OLDEST, str::to_owned);
 }
 
 /// The newest level needs samples only once it has messages of its own.
@@ -502,7 +490,6 @@ fn what_nodes_say_to_each_other_is_as_noted_for_this_version() {
     let found = (Level::NEWEST.0, taken.finalize());
     assert_eq!(
         found, NOTED,
-        "what nodes say to each other has changed: raise Level::NEWEST, and Level::FIRST unless both ways are still \
-             understood, then note the new numbers here"
+        "what nodes say to each other has changed: unless only the unreleased level has changed, raise Level::NEWEST. Then note the new numbers here"
     );
 }

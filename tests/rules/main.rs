@@ -5,6 +5,7 @@ mod features;
 mod fuzz_smoke;
 mod golden;
 mod growth;
+mod levels;
 mod links;
 mod tidy;
 mod versions;

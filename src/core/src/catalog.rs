@@ -124,7 +124,7 @@ impl Catalog {
         self.0.header.version
     }
 
-    /// Whether the catalog was never changed, which is always so below level 4.
+    /// Whether the catalog was never changed.
     pub fn is_unused(&self) -> bool {
         self.version() == TableVersion(0)
     }

@@ -26,9 +26,9 @@
 //!
 //! A forgotten request is answered as in doubt, and is never executed again.
 //!
-//! From level 6 on, nodes tag all writes that they forward. A table keeps their requests apart from those of clients, with
-//! a limit and a forgetting time of their own, so that neither kind of traffic makes the table forget the other. From level 7
-//! on, the same holds for the replies to the reads that precede such writes.
+//! Nodes tag all writes that they forward. A table keeps their requests apart from those of clients, with
+//! a limit and a forgetting time of their own, so that neither kind of traffic makes the table forget the other. The
+//! same holds for the replies to the reads that precede such writes.
 
 mod ledger;
 

@@ -9,8 +9,7 @@ use bytes::{Buf, BufMut, Bytes, BytesMut};
 /// A class of messages between two nodes, with its own stream. Order is kept within a class only.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Class {
-    /// Forwarded commands, their replies, and published messages. A node of level 4 or lower also gets its records and
-    /// heartbeats in this class.
+    /// Forwarded commands, their replies, and published messages.
     Hot,
     /// Small messages that must not wait behind data: heartbeats, acknowledgements, partition tables, the Raft leader's
     /// orders to nodes, and the nodes' reports.

@@ -1,9 +1,11 @@
 //! Feature levels, which let members that run different builds work in one cluster.
 //!
-//! A level is a numbered set of protocol features. When a node connects, it states which levels its build supports. A
-//! node sends each peer only messages that the peer can read. The partition table stores the level of the cluster. The
-//! table, the Raft log and the partitions use only the features of that level. The Raft leader raises the level once
-//! every member supports the next one (see `node/upgrade.rs` in the engine). The level never falls.
+//! A level is a numbered set of protocol features. Each release speaks its own level and that of the previous release. When a node
+//! connects, it states which levels its build supports. A node sends each peer only messages that the peer can read. The partition
+//! table stores the level of the cluster. The table, the Raft log and the partitions use only the features of that level. The Raft
+//! leader raises the level once every member supports the next one (see `node/upgrade.rs` in the engine). The level never falls.
+//!
+//! A data directory of an earlier level is [migrated](crate::table::earlier) when its cluster restarts.
 
 use crate::ids::Level;
 use std::net::SocketAddr;

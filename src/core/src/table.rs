@@ -84,25 +84,25 @@ pub struct Table {
     /// The feature level that all members support. The partition table, the Raft log and the partitions use no features
     /// of higher levels.
     pub level: Level,
-    /// The classes of keyspace notifications that are published. Exists since level 3.
+    /// The classes of keyspace notifications that are published.
     pub notifications: Classes,
-    /// Which map holds the keys of each database. Exists since level 3.
+    /// Which map holds the keys of each database.
     pub places: DatabaseMaps,
-    /// For each member, the serial number of its last request to swap databases that was applied. Exists since level 3.
+    /// For each member, the serial number of its last request to swap databases that was applied.
     pub swaps: SmallMap<NodeId, u64>,
-    /// The data directories of the members. Exists since level 4.
+    /// The data directories of the members.
     pub stores: Stores,
-    /// The scripts and function libraries. Exists since level 4.
+    /// The scripts and function libraries.
     pub catalog: Catalog,
-    /// The states of the slots in `maps`. Missing slots at the end hold permanent maps. Exists since level 4.
+    /// The states of the slots in `maps`. Missing slots at the end hold permanent maps.
     pub map_slots: Vec<MapSlot>,
-    /// Where the logs have continued after restarts and takeovers. Exists since level 6.
+    /// Where the logs have continued after restarts and takeovers.
     pub histories: Histories,
-    /// The basis of the memory that members keep free for a lost node. Exists since level 6.
+    /// The basis of the memory that members keep free for a lost node.
     pub reserve: ReserveBasis,
-    /// The key groups, which are fixed when the cluster forms. Exists since level 6.
+    /// The key groups, which are fixed when the cluster forms.
     pub key_groups: KeyGroups,
-    /// The member that gets no partitions, because all its links lose packets. Exists since level 7.
+    /// The member that gets no partitions, because all its links lose packets.
     pub quarantine: Quarantine,
     /// The partitions that have lost data, until an operator acknowledges that. Exists since level 8.
     pub losses: Losses,
@@ -270,7 +270,7 @@ pub struct Assignment {
     /// that the learners have received since may still cover every acknowledged write. While this list is not empty,
     /// the primary commits its writes only if a learner takes part.
     pub eligible: Vec<EligibleReplica>,
-    /// What else a recovery needs to know. Exists since level 5, and is encoded at the end of the table.
+    /// What else a recovery needs to know. It is encoded at the end of the table.
     #[serde(skip)]
     pub past: Past,
 }
@@ -312,9 +312,9 @@ pub struct MapDefaults {
 /// A change to a partition names the epoch in which it was decided, and is skipped if the epoch has changed since.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum TableChange {
-    /// Updates the description of a member, status included. Below level 3, it also adds members.
+    /// Updates the description of a member, status included.
     PutMember(Member),
-    /// Sets a member's status. Below level 6, a `Leaving` member doesn't become `Up` again.
+    /// Sets a member's status.
     SetStatus(NodeId, MemberStatus),
     /// Removes a member that no partition's assignment refers to. A leaving member that still has replicas is also
     /// removed if no other member can take them over.
@@ -447,15 +447,15 @@ pub enum TableChange {
     NewIncarnation(Incarnation),
     /// Raises the cluster's level to one that all members support. Builds without that level can't decode this entry.
     RaiseLevel(Level),
-    /// Sets the replica counts. Requires level 3.
+    /// Sets the replica counts.
     SetReplicas(CopyCounts),
-    /// Adds a member whose build supports the given level. Requires level 3. The change is skipped unless the cluster
+    /// Adds a member whose build supports the given level. The change is skipped unless the cluster
     /// is at exactly that level, because the level may have risen since the leader's decision.
     Admit(Member, Level),
-    /// Sets which classes of keyspace notifications are published. Requires level 3.
+    /// Sets which classes of keyspace notifications are published.
     Notify(Classes),
     /// Exchanges the keys of two databases. Both partitions advance to `epoch + 1`. Their primaries have already
-    /// stopped serving in the current epochs. Requires level 3.
+    /// stopped serving in the current epochs.
     Swap {
         /// The request.
         swap: Swap,
@@ -465,7 +465,7 @@ pub enum TableChange {
         epochs: [Epoch; 2],
     },
     /// Brings an offline partition back at `epoch + 1`, from replicas that restarted nodes have in their data
-    /// directories. Requires level 3.
+    /// directories.
     Return {
         /// The partition.
         partition: PartitionId,
@@ -475,12 +475,12 @@ pub enum TableChange {
         isr: Vec<NodeId>,
     },
     /// Adds or updates a member whose data directory has this voter id. The change is skipped while another live member
-    /// uses that directory. Requires level 4.
+    /// uses that directory.
     Enter(Member, VoterId),
-    /// Records the Raft voters after they have changed, for the members that have no Raft log. Requires level 4.
+    /// Records the Raft voters after they have changed, for the members that have no Raft log.
     NoteVoters(Vec<VoterId>),
     /// Like [`TableChange::Return`], for restarted nodes whose replicas were in sync. The other in-sync replicas leave
-    /// the in-sync set, but stay eligible for a later recovery. Requires level 4.
+    /// the in-sync set, but stay eligible for a later recovery.
     Resume {
         /// The partition.
         partition: PartitionId,
@@ -493,12 +493,12 @@ pub enum TableChange {
         /// The in-sync replicas whose nodes have not returned, or have returned with shorter logs.
         absent: Vec<NodeId>,
     },
-    /// Applies a member's request to change the catalog. Requires level 4.
+    /// Applies a member's request to change the catalog.
     Catalog(NodeId, CatalogRequest),
-    /// Creates or destroys a temporary map. Requires level 4.
+    /// Creates or destroys a temporary map.
     Map(MapChange),
-    /// Brings an offline partition back at `epoch + 1`. Requires level 5, where it takes the place of `Recover`,
-    /// `Return` and `Resume`.
+    /// Brings an offline partition back at `epoch + 1`. It has taken the place of `Recover`, `Return` and `Resume`,
+    /// which only stored Raft logs have.
     Continue {
         /// The partition.
         partition: PartitionId,
@@ -515,16 +515,16 @@ pub enum TableChange {
         /// The listed processes whose copies the nodes in `isr` have now.
         covered: Vec<NodeId>,
     },
-    /// Records that the learners lack records which the eligible replicas need. Requires level 5.
+    /// Records that the learners lack records which the eligible replicas need.
     NoteGap {
         /// The partition.
         partition: PartitionId,
         /// The partition's epoch.
         epoch: Epoch,
     },
-    /// Records the basis of the reserve. Requires level 6.
+    /// Records the basis of the reserve.
     SetReserve(ReserveBasis),
-    /// Puts a member into quarantine, or ends the quarantine. Requires level 7.
+    /// Puts a member into quarantine, or ends the quarantine.
     Quarantine(Option<NodeId>),
     /// Sets the rule for failures. Requires level 8.
     SetSurvival(Survival),
@@ -557,7 +557,7 @@ impl Table {
             carried_by: None,
             maps: Vec::new(),
             retired: Vec::new(),
-            level: Level::FIRST,
+            level: Level::OLDEST,
             notifications: Classes::NONE,
             places: DatabaseMaps::default(),
             swaps: SmallMap::new(),
@@ -670,14 +670,14 @@ impl Table {
         self.settings.copies_needed().min(self.staying_count().max(1))
     }
 
-    /// The number of replicas that a write of `primary` needs now, including its own. From level 5 on, that is more than
+    /// The number of replicas that a write of `primary` needs now, including its own. That is more than
     /// [`Table::replicas_needed`] if the primary's own status has lowered that number:
     ///
     /// - A primary that is `Down` needs all `min_copies`, because the table keeps the other copies of its partitions.
     /// - A primary that is `Leaving` counts itself, because its copy is no substitute for that of a member which stays.
     pub fn replicas_needed_by(&self, primary: NodeId) -> usize {
         let status = self.members.get(&primary).map(|member| member.status);
-        match status.filter(|_| self.level >= Level::RETAINED_COPIES) {
+        match status {
             Some(MemberStatus::Down) => self.settings.copies_needed(),
             Some(MemberStatus::Leaving) => self.settings.copies_needed().min(self.staying_count() + 1),
             Some(MemberStatus::Up) | None => self.replicas_needed(),

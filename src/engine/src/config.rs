@@ -210,11 +210,9 @@ pub struct PeerConfig {
     pub small_cluster_max: usize,
     /// A node with this many links is in a *crowd*, and limits its background work.
     pub crowd_links: usize,
-    /// The newest level (protocol feature version) that this node supports. Only the simulator sets it, to run an
-    /// earlier build.
+    /// The newest level (protocol feature version) that this node supports. Only the simulator sets it, to run the
+    /// previous release.
     pub level_max: Level,
-    /// The oldest level at which this node runs a cluster. Only the simulator sets it, to run an earlier build.
-    pub level_min: Level,
 }
 
 impl Default for PeerConfig {
@@ -229,7 +227,6 @@ impl Default for PeerConfig {
             small_cluster_max: 5,
             crowd_links: 16,
             level_max: Level::NEWEST,
-            level_min: Level::OLDEST,
         }
     }
 }

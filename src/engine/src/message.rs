@@ -282,7 +282,7 @@ pub enum Message<'a> {
         /// True if the sender prevents the cluster's protocol level from being raised.
         holds_level: bool,
     },
-    /// The client of a [`Message::Forward`] is gone. If the operation is blocked on a key, it is cancelled. From level 7 on, so is an
+    /// The client of a [`Message::Forward`] is gone. If the operation is blocked on a key, it is cancelled. So is an
     /// undecided transaction.
     Cancel {
         /// The `id` of the [`Message::Forward`].
@@ -361,7 +361,7 @@ pub enum Message<'a> {
         /// The `id` of the [`Message::Forward`].
         id: u64,
     },
-    /// Information about the data directory of the sender or of the receiver. From protocol level 4 on.
+    /// Information about the data directory of the sender or of the receiver.
     Store(DirectoryMessage),
     /// Whether the sender's disk is full. If so, primaries refuse writes that the sender would have to store. A node
     /// repeats this message while its disk stays full.
@@ -371,7 +371,7 @@ pub enum Message<'a> {
         /// The sender's number for this request.
         number: u64,
     },
-    /// A partition table without the catalog entries that the receiver already has. From protocol level 4 on.
+    /// A partition table without the catalog entries that the receiver already has.
     TableDelta(Box<TableDelta>),
     /// The sender's offers to evict entries, one for each node that is nearly full.
     Offers {
@@ -568,60 +568,10 @@ impl Message<'_> {
     /// cannot read a frame that contains the message.
     pub fn since(&self) -> Level {
         match self {
-            Message::TimePull { .. }
-            | Message::Time { .. }
-            | Message::Build { .. }
-            | Message::Cancel { .. }
-            | Message::Events { .. }
-            | Message::Databases(_)
-            | Message::Base { .. }
-            | Message::Manifest { .. }
-            | Message::MissingKeys { .. }
-            | Message::Returned(_)
-            | Message::DiskLate(_)
-            | Message::ProposeIncarnation { .. }
-            | Message::Wake { .. }
-            | Message::Order { order: Order::Stop(_), .. }
-            | Message::Claim { .. } => Level(3),
-            Message::Records(Records { goes_on: true, .. }) => Level::SPANNING_RECORDS,
-            Message::Store(DirectoryMessage::Descends(_) | DirectoryMessage::Witnessed(_)) => Level::ANCESTRY,
-            Message::Store(_) | Message::DiskFull(_) | Message::VotersChanging => Level(4),
-            Message::DigestManifest { .. } => Level::DIGEST_MANIFESTS,
-            Message::Rival(_) => Level::RIVALS,
-            Message::TopicsPull { .. } | Message::Topics(_) | Message::TopicsNoted(_) => Level::TOPICS,
-            Message::ReceivingRecords | Message::ReceivingBulk => Level::SHARED_LINKS,
-            Message::AttestationPull { .. } | Message::Attestation(_) => Level::RESTING_LINKS,
-            Message::Outline { .. } => Level::OUTLINES,
-            Message::Reserve { .. } | Message::Reserved { .. } => Level::PLACEMENT_BY_BYTES,
-            Message::WatchCommits { .. } | Message::Commit { .. } => Level::HELD_READS,
-            Message::Grants(GrantMessage::Partial { .. }) => Level::PARTIAL_GRANTS,
-            Message::Uses(_) | Message::Grants(_) | Message::SubscribeForBroadcast(_) => Level::REPLICA_READS,
-            Message::Observed { .. } => Level::OBSERVERS,
-            Message::RepliesReceived { .. } => Level::FORWARD_TAGS,
-            Message::Departed(_) => Level::DEPARTURES,
-            Message::FailureTimeout(_) | Message::Silence(..) => Level::FAILURE_TIMEOUTS,
-            Message::Links(_) => Level::QUARANTINES,
-            Message::Ceiling(_) => Level::CEILINGS,
-            Message::Misfit(_) => Level::KEY_GROUPS,
-            Message::Executed { .. } => Level::EXECUTION_TIMES,
-            Message::Cut(..) => Level::NODE_CUTS,
-            Message::Shortage(_) | Message::Order { order: Order::Forecast(..), .. } => {
-                Level::CAPACITY_CHECKS
-            }
-            Message::ClaimSeeds(_) => Level::SEED_CLAIMS,
-            Message::KillScripts { .. } => Level::SCRIPTS,
-            Message::Resume { .. } | Message::Delayed { .. } => Level::JOBS,
-            Message::Offers { .. } => Level::EVICTION_OFFERS,
-            Message::Subscribe(_)
-            | Message::Feed { .. }
-            | Message::RedirectBroken(_)
-            | Message::Query { .. }
-            | Message::Answer { .. } => Level::FEEDS,
-            Message::TableDelta(delta) => delta.table.level.max(Level::SCRIPTS),
-            Message::Report { report, .. } => report.since(),
             Message::Table(table) => table.level,
-            Message::TableStepWithPasts(..) => Level::RETAINED_COPIES,
-            _ => Level::FIRST,
+            Message::TableDelta(delta) => delta.table.level,
+            Message::Report { report, .. } => report.since(),
+            _ => Level::OLDEST,
         }
     }
 }
@@ -736,7 +686,7 @@ pub enum ForwardOutcome {
     Done,
     /// Not executed, because the route was stale. Contains the version of the answering node's partition table.
     Stale(TableVersion),
-    /// Not executed, because `patience_ms` ran out. Contains the kind of refusal. From level 5 on, the reply is the
+    /// Not executed, because `patience_ms` ran out. Contains the kind of refusal. The reply is the
     /// encoded [`WaitReason`](crate::waiting::WaitReason).
     Expired(Unavailable),
     /// Unknown: the primary was deposed while the operation waited for its commit.

@@ -11,8 +11,6 @@
 //! heartbeat therefore says nothing about the other streams. A *probe*, which is a batch without records, shows how far
 //! the hot stream or the stream of records has been delivered. A probe is acknowledged on the hot stream.
 //!
-//! A peer below [`Level::SHARED_LINKS`] gets records, heartbeats and acknowledgements on the hot stream.
-//!
 //! Urgent messages are never resent, so the bytes in flight must not exceed what a link can buffer. See
 //! [`Peer::has_capacity`].
 
@@ -116,8 +114,6 @@ pub struct Peer {
     batches: Batches,
     /// The peer's batches that are not acknowledged yet, in the order of their arrival.
     unapplied: VecDeque<receipts::Unapplied>,
-    /// Whether both nodes support [`Level::SHARED_LINKS`].
-    has_all_streams: bool,
     /// When the peer last reported that it is in the middle of receiving records.
     receiving_records_us: u64,
     /// The same for snapshots and deltas.
@@ -289,13 +285,12 @@ impl Peers {
 
     /// Handles a new link to `node`, or the reset of its link. Everything in flight counts as lost.
     pub fn link_up(&mut self, node: NodeId, now_us: u64) {
-        let has_all_streams: bool = self.level(node) >= Level::SHARED_LINKS;
         let peer = self.peers.entry(node).or_default();
         match peer.linked {
             true => peer.forget_sent(),
             false => peer.clear(),
         }
-        (peer.linked, peer.has_all_streams) = (true, has_all_streams);
+        peer.linked = true;
         (peer.stated, peer.foreign_since_us, peer.quit_us) = (None, None, None);
         peer.linked_us = now_us;
         peer.heard_us = now_us;
@@ -450,9 +445,7 @@ impl Peers {
             return;
         }
         let message = Message::Events { number, missed: std::mem::take(&mut peer.misses_events), events };
-        if message.since() <= self.level(node) {
-            self.send(node, &message);
-        }
+        self.send(node, &message);
     }
 
     /// Answers an operation that `node` forwarded to this node.
@@ -484,7 +477,7 @@ impl Peers {
             }
         }
         to.full.clear();
-        peer.prompt().append(&mut to.prompt);
+        peer.control.append(&mut to.prompt);
         move_bytes(&mut to.records, &mut peer.batches.records);
         peer.batches.marks.append(&mut to.marks);
         true
@@ -547,8 +540,8 @@ impl Peers {
         if has_records {
             message::append(message, &mut peer.batches.records);
         }
-        if !has_records || !peer.prompt().is_empty() {
-            message::append(message, peer.prompt());
+        if !has_records || !peer.control.is_empty() {
+            message::append(message, &mut peer.control);
         }
     }
 
@@ -598,8 +591,7 @@ impl Peers {
                 message::append(&head(peer.next_number), &mut frame);
                 peer.batches.send(peer.next_number, bytes_max, now_us, &mut frame);
                 peer.answers.expect(now_us);
-                let class: Class = if peer.has_all_streams { Class::Records } else { Class::Hot };
-                self.outgoing.push_back((node, class, frame.into()));
+                self.outgoing.push_back((node, Class::Records, frame.into()));
             }
             let is_probed: bool = peer.backlog.is_probe_wanted
                 || (peer.backlog.bytes() > UNPROBED_BYTES_MAX && has_heartbeat)
@@ -788,12 +780,6 @@ impl Peer {
         if !std::mem::replace(&mut self.is_pending, true) {
             pending.push(node);
         }
-    }
-
-    /// The queue for heartbeats and acknowledgements.
-    #[inline]
-    fn prompt(&mut self) -> &mut Vec<u8> {
-        if self.has_all_streams { &mut self.control } else { &mut self.urgent }
     }
 
     fn runs_for(&mut self, now_us: u64, uptime_s: u64) {

@@ -6,8 +6,8 @@ use ringdove_core::script::Stopwatch;
 use ringdove_core::time::Now;
 use rustix::time::ClockId;
 use std::ops::Range;
+use std::sync::atomic::AtomicI64;
 use std::sync::atomic::Ordering::Relaxed;
-use std::sync::atomic::{AtomicI64, AtomicU64};
 use std::sync::{Arc, LazyLock};
 use std::time::{SystemTime, UNIX_EPOCH};
 
@@ -41,8 +41,6 @@ pub struct Clock(Arc<Shared>);
 struct Shared {
     /// How far the wall clock was ahead of the boot-time clock when both were last read, in microseconds.
     offset_us: AtomicI64,
-    /// The cluster's time minus the boot-time clock, in milliseconds; 0 before the node is part of a cluster.
-    cluster_offset_ms: AtomicU64,
 }
 
 impl Clock {
@@ -84,21 +82,6 @@ impl Clock {
     /// Reads the boot-time clock, in microseconds.
     pub fn mono_us(&self) -> u64 {
         boot_us()
-    }
-
-    /// The cluster's time in milliseconds since the Unix epoch, or 0 until [`Clock::set_cluster_time`] is called. The
-    /// hello message that opens a connection carries this time, because nodes of the first release take the cluster's
-    /// time from that message.
-    pub fn cluster_time_ms(&self) -> u64 {
-        match self.0.cluster_offset_ms.load(Relaxed) {
-            0 => 0,
-            offset_ms => offset_ms + boot_us() / 1_000,
-        }
-    }
-
-    /// Sets the cluster's time: it is `now.wall_ms` when the boot-time clock reads `now.mono_us`.
-    pub fn set_cluster_time(&self, now: Now) {
-        self.0.cluster_offset_ms.store(now.wall_ms.saturating_sub(now.mono_us / 1_000), Relaxed);
     }
 }
 
@@ -163,14 +146,5 @@ mod tests {
     fn the_milliseconds_of_both_clocks_begin_together() {
         let apart_us = (0..1_000).map(|_| wall_us().abs_diff(boot_us()) % 1_000);
         assert!(apart_us.map(|us| us.min(1_000 - us)).min() < Some(10));
-    }
-
-    #[test]
-    fn nodes_of_the_released_build_are_told_the_clusters_time() {
-        let clock = Clock::new();
-        assert_eq!(clock.cluster_time_ms(), 0);
-        let now = clock.now();
-        clock.clone().set_cluster_time(Now { wall_ms: now.wall_ms + 3_600_000, ..now });
-        assert!(clock.cluster_time_ms() >= now.wall_ms + 3_600_000 - 1);
     }
 }

@@ -101,8 +101,6 @@ pub struct Cluster {
     pub proves_deaths: bool,
     /// The highest protocol level (set of protocol features) supported by processes that start from now on.
     pub level_max: Level,
-    /// The oldest level of processes that start from now on.
-    pub level_min: Level,
     /// One letter for the failure domain of each machine, repeated for further machines. A small letter is a zone. The nodes with
     /// the same capital have no zone, and share an IP address. Empty if all nodes share one address, and have no zones.
     pub zones: &'static str,
@@ -124,7 +122,7 @@ pub struct Cluster {
     pub has_slow_syncs: bool,
     /// Whether processes that start from now on prevent the cluster from raising its level.
     pub holds_level: bool,
-    /// The random number generator that decides which new processes behave like version 0.1.0. Once the cluster has
+    /// The random number generator that decides which new processes behave like the previous release. Once the cluster has
     /// upgraded its protocol, no further process does. `None` if all processes run the current version.
     pub earlier_builds: Option<Random>,
     /// Whether clients enter the lanes of processes that start from now on directly, as the threads of a server do.
@@ -199,7 +197,6 @@ impl Cluster {
             log_config: LogConfig::default(),
             proves_deaths: false,
             level_max: config.peers.level_max,
-            level_min: Level::FIRST,
             zones: "",
             key_groups: KeyGroups::default(),
             memory_percents: &[100],
@@ -320,9 +317,8 @@ impl Cluster {
         };
         let mut config = self.config;
         config.peers.level_max = self.level_to_start();
-        config.peers.level_min = self.level_min;
-        // A node id is random. Earlier builds have no such setting.
-        if !self.timeouts.is_empty() && config.peers.level_max >= Level::FAILURE_TIMEOUTS {
+        // A node id is random.
+        if !self.timeouts.is_empty() {
             config.peers.timeout = self.timeouts[(node.0 >> 1) as usize % self.timeouts.len()];
         }
         config.holds_level = self.holds_level;
@@ -367,9 +363,9 @@ impl Cluster {
 
     /// The newest level that the next process supports.
     fn level_to_start(&mut self) -> Level {
-        let is_first = self.level() == Level::FIRST;
+        let is_previous = self.level() == Level::OLDEST;
         let is_earlier = self.earlier_builds.as_mut().is_some_and(|random| random.per_million(400_000));
-        if is_first && is_earlier { Level::FIRST } else { self.level_max }
+        if is_previous && is_earlier { Level::OLDEST } else { self.level_max }
     }
 
     /// The failure timeout of a process.
@@ -380,7 +376,7 @@ impl Cluster {
     /// The highest level that is known to a live node.
     pub fn level(&self) -> Level {
         let levels = self.live().into_iter().map(|node| self.engine(node).table().level);
-        levels.max().unwrap_or(Level::FIRST)
+        levels.max().unwrap_or(Level::OLDEST)
     }
 
     /// The nodes whose build can no longer join the cluster, because the cluster raised its level before they joined.

@@ -90,7 +90,7 @@ impl Node {
 
     /// Two connected nodes: the primary of all partitions, and its only follower.
     pub fn pair() -> [Node; 2] {
-        Node::pair_at(Level::FIRST)
+        Node::pair_at(Level::OLDEST)
     }
 
     /// Like [`Node::pair`], in a cluster at this level.
@@ -99,7 +99,7 @@ impl Node {
         [(PRIMARY, BACKUP), (BACKUP, PRIMARY)].map(|(node, peer)| {
             let mut node = Node::start(node, table.clone());
             if let Some(engine) = &mut node.engine {
-                engine.greeted(now(), peer, Level::NEWEST, table.incarnation, 0);
+                engine.greeted(peer, Level::NEWEST);
                 engine.link_up(now(), peer, member(peer).quic, table.incarnation);
             }
             node.flush();

@@ -349,8 +349,7 @@ impl Cluster {
                 TableChange::Handover { .. } => self.committed.handovers += 1,
                 TableChange::CancelHandover { .. } => self.committed.withdrawn += 1,
                 TableChange::Complete { .. } => self.committed.completed += 1,
-                TableChange::Recover { accepted: true, .. }
-                | TableChange::Continue { basis: Basis::Loss, .. } => self.committed.guessed += 1,
+                TableChange::Continue { basis: Basis::Loss, .. } => self.committed.guessed += 1,
                 TableChange::RemoveLagging { .. } => self.committed.lagging += 1,
                 _ => {}
             }

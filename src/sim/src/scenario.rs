@@ -147,8 +147,6 @@ const LOCKED_US: u64 = 10 * SECOND_US;
 /// The most losses of a directory that a run checks, and the chance of a check after a change of the partition table.
 const LOSSES_CHECKED_MAX: u64 = 4;
 const LOSS_CHECKS_PER_MILLION: u32 = 150_000;
-/// The newest level of the latest release, from which some runs upgrade.
-const RELEASED_LEVEL: Level = Level(7);
 /// How long the clients keep running after the faults stop.
 const CALM_US: u64 = 10 * SECOND_US;
 
@@ -184,45 +182,12 @@ impl Scenario {
         Run::new(self).go(self)
     }
 
-    /// Runs the scenario on a cluster that forms at `level`, stops as a whole, and is migrated when it restarts. The faults begin
-    /// with that restart.
-    ///
-    /// # Errors
-    /// Returns the first violated invariant.
-    pub fn run_migration(&self, level: Level) -> Result<Summary, Violation> {
-        let mut run = Run::at(self, Some(level));
-        run.drive(FORMING_US + 8 * SECOND_US)?;
-        assert_eq!(run.cluster.level(), level);
-        let mut random = Random::new(self.seed ^ 0x31_6A);
-        let (is_staggered, is_graceful) = (random.per_million(700_000), random.per_million(300_000));
-        let mut pause_us: u64 = if is_staggered { random.below(8 * SECOND_US) } else { 0 };
-        while let Some(node) = random.pick(&run.cluster.live()) {
-            if is_graceful {
-                for _ in 0..20 {
-                    if run.cluster.input(node, |engine, now| engine.admin(now).prepare_stop()) > 0 {
-                        run.drive(SECOND_US / 20)?;
-                    }
-                }
-                run.cluster.finish_stop(node);
-            }
-            run.faults.end_one(&mut run.cluster, node);
-            run.drive(std::mem::take(&mut pause_us))?;
-        }
-        (run.cluster.level_min, run.cluster.holds_level) = (Level::OLDEST, false);
-        run.cluster.level_max = if random.per_million(500_000) { Level::OLDEST } else { Level::NEWEST };
-        run.faults.return_within(&mut run.cluster, [1, 5, 20][random.below(3) as usize] * SECOND_US);
-        run.cluster.wake_after(0, FAULT);
-        let summary: Summary = run.go(self)?;
-        assert!(run.cluster.level() >= Level::OLDEST);
-        Ok(summary)
-    }
-
     /// Whether a campaign runs a [nearly full cluster](crate::capacity) for this seed, instead of [`Scenario::run`].
     pub fn is_nearly_full(&self) -> bool {
         self.seed.is_multiple_of(3)
     }
 
-    /// Whether a standby follows the cluster, provided that the cluster's level allows it.
+    /// Whether a standby follows the cluster.
     pub fn has_import(&self) -> bool {
         matches!(self.seed % 8, 4 | 7)
     }
@@ -262,33 +227,23 @@ struct Run {
 
 impl Run {
     fn new(scenario: &Scenario) -> Run {
-        Run::at(scenario, None)
-    }
-
-    fn at(scenario: &Scenario, earlier: Option<Level>) -> Run {
         let mut random = Random::new(scenario.seed ^ 0xD0_5E_ED);
         let mut terms = Terms::draw(&mut random);
         terms.engine.mutation = scenario.mutation;
         let shares_lanes: bool = draw_threads(scenario.seed, &mut terms.engine);
         let mut moves = Random::new(scenario.seed ^ 0xDE_F4);
         terms.engine.move_period_us = moves.per_million(250_000).then(|| moves.between(200_000, 3_000_000));
-        // A separate generator keeps the run's other random choices unchanged. Runs with wrong clocks do not use the
-        // earlier build, because that build expires keys by its machine's own clock.
+        // A separate generator keeps the run's other random choices unchanged.
         let mut builds = Random::new(scenario.seed ^ 0xB0_1D);
-        let is_mixed = builds.per_million(250_000) && terms.clocks == Clocks::Right && earlier.is_none();
-        if earlier.is_some() {
-            (terms.fault_mode, terms.clocks) = (FaultMode::Survivable, Clocks::Right);
-        }
+        let is_mixed = builds.per_million(250_000);
         // Another separate generator decides whether nodes have data directories, with which they return after a kill.
         let mut disks = Random::new(scenario.seed ^ 0xD1_5C);
         // `Pair` runs have no disks: a node that continued alone and is then killed cannot report which writes are
         // lost.
-        let has_disks = (disks.per_million(500_000) || earlier.is_some())
-            && !is_mixed
-            && terms.fault_mode != FaultMode::Pair;
+        let has_disks = disks.per_million(500_000) && !is_mixed && terms.fault_mode != FaultMode::Pair;
         let has_outages = has_disks
             && terms.fault_mode == FaultMode::Survivable
-            && (terms.nodes < 3 || disks.per_million(500_000) || earlier.is_some());
+            && (terms.nodes < 3 || disks.per_million(500_000));
         let mut always_syncs = has_outages && disks.per_million(300_000);
         if has_outages {
             terms.fault_mode = FaultMode::Outages;
@@ -309,23 +264,16 @@ impl Run {
         if has_outages && pace.per_million(500_000) {
             terms.engine.snapshot_bytes_per_s = pace.between(500, 5_000);
         }
-        if has_disks && pace.per_million(100_000) {
-            terms.engine.peers.level_max = Level::DURABLE;
-        }
-        terms.engine.peers.level_max = earlier.unwrap_or(terms.engine.peers.level_max);
         // In some runs, the latest release forms the cluster, and every later process runs this build. A separate
         // generator keeps the run's other random choices unchanged.
-        let level_max: Level = terms.engine.peers.level_max;
-        let is_upgraded: bool = Random::new(scenario.seed ^ 0x0C_6A_DE).per_million(150_000)
-            && !is_mixed
-            && level_max > RELEASED_LEVEL;
+        let is_upgraded: bool = Random::new(scenario.seed ^ 0x0C_6A_DE).per_million(150_000) && !is_mixed;
         // Most of the usual delay passes before an absent member is marked as down and gets its stand-ins.
         if has_outages && pace.per_million(500_000) {
             terms.engine.rebuild_after_us = 12 * SECOND_US;
         }
         terms.draw_topology(&mut Random::new(scenario.seed ^ 0x20_4E));
         let mut limits = Random::new(scenario.seed ^ 0x0B_5E_12);
-        let has_import: bool = scenario.has_import() && terms.engine.peers.level_max >= Level::OBSERVERS;
+        let has_import: bool = scenario.has_import();
         if has_import && limits.per_million(400_000) {
             terms.engine.backlog_bytes_max = limits.between(10_000, 200_000) as usize;
             terms.engine.observer_bytes_per_s = limits.between(200_000, 2_000_000);
@@ -352,27 +300,24 @@ impl Run {
             !always_syncs && Random::new(scenario.seed ^ 0xA0_70).per_million(900_000);
         let begin_us = cluster.now().mono_us + FORMING_US;
         let nodes = terms.nodes;
-        let mut faults =
-            Faults::new(terms.clone(), begin_us + (scenario.fault_s + earlier.map_or(0, |_| 16)) * SECOND_US);
-        cluster.level_max = if is_upgraded { RELEASED_LEVEL } else { level_max };
+        let mut faults = Faults::new(terms.clone(), begin_us + scenario.fault_s * SECOND_US);
+        cluster.level_max = if is_upgraded { Level::OLDEST } else { Level::NEWEST };
         for _ in 0..nodes {
             faults.start(&mut cluster);
         }
-        cluster.level_max = level_max;
+        cluster.level_max = Level::NEWEST;
         let import: Option<RandomImport> =
             has_import.then(|| RandomImport::new(scenario.seed, &terms, &cluster));
         cluster.log_config = terms.log;
         cluster.wake_after(CHECK_INTERVAL_US, CHECK);
         let workload = Workload::new(&mut cluster, terms.workload);
-        if earlier.is_none() {
-            cluster.wake_after(FORMING_US, FAULT);
-        }
+        cluster.wake_after(FORMING_US, FAULT);
         let fault_mode = terms.fault_mode;
         if scenario.rogue {
             cluster.wake_after(FORMING_US, ROGUE);
         }
         let mut dial_random = Random::new(scenario.seed ^ 0xD1_A1);
-        if earlier.is_none() && terms.network.is_reliable && dial_random.per_million(500_000) {
+        if terms.network.is_reliable && dial_random.per_million(500_000) {
             cluster.wake_after(FORMING_US, DIALS);
         }
         let (rogue, rogue_random) = (Rogue::default(), Random::new(scenario.seed ^ 0x0D_D5));
@@ -477,8 +422,7 @@ impl Run {
 
     /// Carries out a planned switch, which compares the standby with the cluster.
     fn switch_to_standby(&mut self) -> Result<(), Violation> {
-        // Nodes of an earlier build may keep the cluster at their level.
-        while let Some(run) = self.import.as_mut().filter(|_| self.cluster.level() >= Level::OBSERVERS)
+        while let Some(run) = self.import.as_mut()
             && !run.switch(&self.cluster)?
         {
             self.drive(SECOND_US / 2)?;

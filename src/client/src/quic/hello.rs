@@ -45,8 +45,7 @@ pub struct Hello {
     pub name: String,
     /// The node that the dialling side expects to reach. Any other node closes the connection at once.
     pub expects: Option<NodeId>,
-    /// The current time on the shared clock of the cluster that the sender forms or joins, in milliseconds since the
-    /// Unix epoch; 0 if the sender doesn't know that time.
+    /// Unused, and sent as 0.
     pub wall_ms: u64,
 }
 

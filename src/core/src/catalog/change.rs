@@ -43,15 +43,15 @@ pub enum CatalogChange {
     Configure(BTreeMap<String, Option<String>>),
     /// Creates, changes or deletes users.
     Users(UserChange),
-    /// Changes the role of the cluster. Requires level 5.
+    /// Changes the role of the cluster.
     Role(RoleChange),
-    /// Replaces the schema of a standby, for the import with this id. Requires level 5.
+    /// Replaces the schema of a standby, for the import with this id.
     Schema(ImportId, Schema),
-    /// Changes the users of a standby, for the import with this id. Requires level 5.
+    /// Changes the users of a standby, for the import with this id.
     SourceUsers(ImportId, UserChange),
-    /// Creates a named map with an encoding, or checks the encoding of an existing map. Requires level 6.
+    /// Creates a named map with an encoding, or checks the encoding of an existing map.
     OpenMap(MapOpening),
-    /// Replaces the encodings of a standby's maps, for the import with this id. Requires level 6.
+    /// Replaces the encodings of a standby's maps, for the import with this id.
     Encodings(ImportId, Encodings),
 }
 
@@ -222,8 +222,7 @@ impl CatalogRequest {
 impl Table {
     /// Whether `request` is valid, comes from a member, and has not been applied yet.
     pub fn accepts_request(&self, by: NodeId, request: &CatalogRequest) -> bool {
-        self.level >= Level::SCRIPTS
-            && self.members.contains_key(&by)
+        self.members.contains_key(&by)
             && self.catalog.receipt(by).is_none_or(|last| last.number < request.number)
             && request.is_valid()
     }
@@ -261,7 +260,8 @@ impl Table {
                     Arc::make_mut(&mut self.catalog.0).replace_encodings(&Encodings::new());
                 }
                 let mut settings = change.settings(&self.catalog, self.incarnation);
-                if self.level >= Level::FIRST_COPY_MARK {
+                // A stored Raft log may have this change from a level without marks.
+                if self.level >= Level(6) {
                     settings.extend(self.catalog.marks_for(&change.new));
                 }
                 Arc::make_mut(&mut self.catalog.0).apply(&CatalogChange::Configure(settings));

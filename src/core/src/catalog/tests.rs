@@ -39,7 +39,6 @@ fn scripts(table: &Table) -> Vec<u8> {
 fn a_request_is_applied_once_and_only_for_a_member_at_level_4() {
     let flush = |by, number| TableChange::Catalog(by, CatalogRequest { number, changes: vec![FlushScripts] });
     assert_eq!(table().apply(&[flush(ME, 2), flush(ME, 2), flush(ME, 1), flush(NodeId(2), 3)]).applied, 1);
-    assert_eq!(Table { level: Level(3), ..table() }.apply(&[flush(ME, 1)]).applied, 0);
 }
 
 #[test]

@@ -27,19 +27,24 @@ impl Table {
     /// skipped and counted.
     pub fn apply(&mut self, entry: &[TableChange]) -> Applied {
         let applied = entry.iter().filter(|change| self.apply_change(change)).count();
-        self.forget_replaced_copies();
+        if !self.forget_earlier_copies() {
+            self.forget_replaced_copies();
+        }
         self.version = self.version.next();
         debug_assert_eq!(self.checks(), Ok(()));
         Applied { version: self.version, applied, skipped: entry.len() - applied }
     }
 
-    /// Applies one change. From level 5 on, [`Table::apply_change`] then replaces what the change has done to the
-    /// eligible replicas.
+    /// Applies one change without advancing the version. Returns whether it had an effect.
+    pub fn apply_change(&mut self, change: &TableChange) -> bool {
+        if self.level < Level::OLDEST { self.apply_earlier(change) } else { self.change_with_copies(change) }
+    }
+
+    /// Applies one change. [`Table::change_with_copies`] then replaces what the change has done to the eligible replicas.
     pub(super) fn change(&mut self, change: &TableChange) -> bool {
         match change {
             TableChange::PutMember(member) => {
-                let may_add = self.level < Level::ADMISSION;
-                (may_add || self.members.contains_key(&member.node)) && self.put_member(member)
+                self.members.contains_key(&member.node) && self.put_member(member)
             }
             TableChange::Admit(member, level) => *level == self.level && self.put_member(member),
             TableChange::SetStatus(node, status) => self.set_status(*node, *status),
@@ -127,28 +132,17 @@ impl Table {
                 // The leader only proposes a feature level that all members support, so this build should support it
                 // too.
                 let applies = *level > self.level && *level <= Level::NEWEST;
-                if applies && self.level < Level::RETAINED_COPIES && *level >= Level::RETAINED_COPIES {
-                    self.begin_to_retain_copies();
-                }
                 if applies {
                     self.level = *level;
                 }
                 applies
             }
-            TableChange::Notify(classes) => {
-                let is_new = self.notifications != *classes && self.level >= Level::SETTINGS;
-                if is_new {
-                    self.notifications = *classes;
-                }
-                is_new
-            }
+            TableChange::Notify(classes) => std::mem::replace(&mut self.notifications, *classes) != *classes,
             TableChange::Swap { swap, by, epochs } => self.swap(swap, *by, epochs),
             TableChange::Return { partition, epoch, isr } => self.bring_back(*partition, *epoch, isr),
             TableChange::Enter(member, voter) => self.enter(member, *voter),
             TableChange::Catalog(by, request) => self.change_catalog(*by, request),
-            TableChange::SetReserve(basis) => {
-                self.level >= Level::CEILINGS && std::mem::replace(&mut self.reserve, *basis) != *basis
-            }
+            TableChange::SetReserve(basis) => std::mem::replace(&mut self.reserve, *basis) != *basis,
             TableChange::Quarantine(member) => self.set_quarantine(*member),
             TableChange::SetSurvival(rule) => {
                 self.level >= Level::CHANGEABLE_SURVIVAL
@@ -163,11 +157,9 @@ impl Table {
                 self.continue_from(*partition, *epoch, isr, *basis, covered)
             }
             TableChange::NoteGap { partition, epoch } => {
-                self.level >= Level::RETAINED_COPIES
-                    && self.in_epoch(*partition, *epoch).is_some_and(|assignment| {
-                        !assignment.eligible.is_empty()
-                            && !std::mem::replace(&mut assignment.past.has_gap, true)
-                    })
+                self.in_epoch(*partition, *epoch).is_some_and(|assignment| {
+                    !assignment.eligible.is_empty() && !std::mem::replace(&mut assignment.past.has_gap, true)
+                })
             }
             TableChange::SetReplicas(counts) => {
                 let CopyCounts { replicas, min_copies } = *counts;
@@ -205,7 +197,8 @@ impl Table {
             None if self.members.len() >= MEMBER_COUNT_MAX => return false,
             None => {}
             Some(known) => {
-                if !may_become(known.status, member.status) {
+                // Only `SetStatus` cancels a leave.
+                if (known.status, member.status) == (MemberStatus::Leaving, MemberStatus::Up) {
                     member.status = known.status;
                 }
                 if *known == member {
@@ -222,8 +215,7 @@ impl Table {
         // At most one live member may use a data directory.
         let is_superseded = status != MemberStatus::Down && self.has_successor(node);
         let Some(member) = self.members.get_mut(&node) else { return false };
-        let is_allowed = may_become(member.status, status) || self.level >= Level::CANCELLED_LEAVES;
-        let applies = member.status != status && is_allowed && !is_superseded;
+        let applies = member.status != status && !is_superseded;
         if applies {
             member.status = status;
             self.update_ever_three();
@@ -398,8 +390,7 @@ impl Table {
 
     /// Brings an offline partition back from the replicas of restarted nodes.
     fn bring_back(&mut self, partition: PartitionId, epoch: Epoch, isr: &[NodeId]) -> bool {
-        let is_back = self.level >= Level::RESTARTS
-            && self.is_dead(partition)
+        let is_back = self.is_dead(partition)
             && isr.len() <= HOLDERS_MAX
             && is_distinct(isr)
             && isr.iter().all(|&node| self.is_live(node));
@@ -423,8 +414,7 @@ impl Table {
         absent: &[NodeId],
     ) -> bool {
         let were_in_sync = |held: &Assignment| absent.iter().all(|node| held.isr.contains(node));
-        let applies = self.level >= Level::DURABLE
-            && is_distinct(absent)
+        let applies = is_distinct(absent)
             && self.assignment(partition).is_some_and(were_in_sync)
             && self.bring_back(partition, epoch, isr);
         if applies && let Some(assignment) = self.in_epoch(partition, epoch.next()) {
@@ -446,7 +436,7 @@ impl Table {
         covered: &[NodeId],
     ) -> bool {
         let Some(before) = self.partitions.get(partition.index()).cloned() else { return false };
-        let applies = self.level >= Level::RETAINED_COPIES && self.bring_back(partition, epoch, isr);
+        let applies = self.bring_back(partition, epoch, isr);
         if applies
             && basis != Basis::Loss
             && let Some(assignment) = self.in_epoch(partition, epoch.next())
@@ -464,11 +454,7 @@ impl Table {
     fn swap(&mut self, swap: &Swap, by: NodeId, epochs: &[Epoch; 2]) -> bool {
         let &Swap { number, databases } = swap;
         let is_new = self.members.contains_key(&by) && !self.has_swapped(by, number);
-        if !is_new
-            || self.level < Level::DATABASES
-            || !DatabaseMaps::may_swap(databases)
-            || self.catalog.is_read_only()
-        {
+        if !is_new || !DatabaseMaps::may_swap(databases) || self.catalog.is_read_only() {
             return false;
         }
         let partitions = self.places.partitions_of(databases, self.settings.partitions);
@@ -489,11 +475,6 @@ impl Table {
         }
         applies
     }
-}
-
-/// Whether a member's status may change in this way without cancelling a leave.
-fn may_become(from: MemberStatus, to: MemberStatus) -> bool {
-    !(from == MemberStatus::Leaving && to == MemberStatus::Up)
 }
 
 fn take_learner(assignment: &mut Assignment, node: NodeId) -> bool {

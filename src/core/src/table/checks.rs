@@ -27,7 +27,7 @@ impl Table {
         let count = self.settings.partitions;
         check(count.is_power_of_two() && count <= PARTITION_COUNT_MAX, || format!("{count} partitions"))?;
         check(self.settings.replicas > 0, || "the replica count is zero".into())?;
-        let known = (Level::FIRST..=Level::NEWEST).contains(&self.level);
+        let known = (Level(2)..=Level::NEWEST).contains(&self.level);
         check(known, || format!("this build doesn't support level {}", self.level))?;
         // The next version must not overflow.
         check(self.version.0 <= NUMBER_MAX, || format!("impossible version {}", self.version))?;
@@ -81,12 +81,6 @@ impl Table {
         let named = |learner| assignment.since.contains_key(learner);
         if assignment.since.len() != assignment.learners.len() || !assignment.learners.iter().all(named) {
             return fail("a learner without an attachment");
-        }
-        if self.level < Level::RETAINED_COPIES
-            && !assignment.eligible.is_empty()
-            && assignment.learners.is_empty()
-        {
-            return fail("eligible replicas without a learner");
         }
         if assignment.eligible.len() > HOLDERS_MAX {
             return fail("too many eligible replicas");

@@ -1,6 +1,6 @@
 //! How a partition table is encoded.
 //!
-//! At [`Level::FIRST`], the encoding has the fields and field order of the first release. At later feature levels it
+//! At level 2, the encoding has the fields and field order of the first release. At later feature levels it
 //! starts with a marker: a 0 in place of the incarnation (the cluster's identity), which is never 0 in an installed
 //! table. The level comes next, and determines the fields that follow.
 
@@ -55,13 +55,13 @@ impl Serialize for Table {
             quarantine,
             losses,
         } = self;
-        let is_later = *level > Level::FIRST || incarnation.0 == 0;
+        let is_later = *level > Level(2) || incarnation.0 == 0;
         let head_count = if is_later { HEAD_COUNT } else { 0 };
         let third_count = if *level >= Level(3) { LEVEL_3_COUNT } else { 0 };
-        let fourth_count = if *level >= Level::DURABLE { LEVEL_4_COUNT } else { 0 };
-        let fifth_count = if *level >= Level::RETAINED_COPIES { LEVEL_5_COUNT } else { 0 };
-        let sixth_count = if *level >= Level::HISTORIES { LEVEL_6_COUNT } else { 0 };
-        let seventh_count = if *level >= Level::QUARANTINES { LEVEL_7_COUNT } else { 0 };
+        let fourth_count = if *level >= Level(4) { LEVEL_4_COUNT } else { 0 };
+        let fifth_count = if *level >= Level(5) { LEVEL_5_COUNT } else { 0 };
+        let sixth_count = if *level >= Level(6) { LEVEL_6_COUNT } else { 0 };
+        let seventh_count = if *level >= Level(7) { LEVEL_7_COUNT } else { 0 };
         let eighth_count = if *level >= Level::RECORDED_LOSSES { LEVEL_8_COUNT } else { 0 };
         let mut fields = serializer.serialize_tuple(
             head_count
@@ -91,23 +91,23 @@ impl Serialize for Table {
             fields.serialize_element(places)?;
             fields.serialize_element(swaps)?;
         }
-        if *level >= Level::DURABLE {
+        if *level >= Level(4) {
             fields.serialize_element(stores)?;
             fields.serialize_element(catalog)?;
             fields.serialize_element(map_slots)?;
         }
-        if *level >= Level::RETAINED_COPIES {
+        if *level >= Level(5) {
             let all = self.partition_ids().zip(partitions.iter().map(|assignment| &assignment.past));
             let pasts: Vec<(PartitionId, &Past)> =
                 all.filter(|(_, past)| **past != Past::default()).collect();
             fields.serialize_element(&pasts)?;
         }
-        if *level >= Level::HISTORIES {
+        if *level >= Level(6) {
             fields.serialize_element(histories)?;
             fields.serialize_element(reserve)?;
             fields.serialize_element(key_groups)?;
         }
-        if *level >= Level::QUARANTINES {
+        if *level >= Level(7) {
             fields.serialize_element(quarantine)?;
         }
         if *level >= Level::RECORDED_LOSSES {
@@ -147,7 +147,7 @@ impl<'de> Visitor<'de> for TableVisitor {
             fields.next_element()?.ok_or_else(|| A::Error::custom("a partition table ends early"))
         }
         let mut incarnation: Incarnation = take(&mut fields)?;
-        let mut level = Level::FIRST;
+        let mut level = Level(2);
         if incarnation.0 == 0 {
             level = take(&mut fields)?;
             if level > Level::NEWEST {
@@ -170,24 +170,24 @@ impl<'de> Visitor<'de> for TableVisitor {
             swaps = take(&mut fields)?;
         }
         let (mut stores, mut catalog, mut map_slots) = Default::default();
-        if level >= Level::DURABLE {
+        if level >= Level(4) {
             stores = take(&mut fields)?;
             catalog = take(&mut fields)?;
             map_slots = take(&mut fields)?;
         }
-        if level >= Level::RETAINED_COPIES {
+        if level >= Level(5) {
             for (id, past) in take::<Vec<(PartitionId, Past)>, A>(&mut fields)? {
                 let assignment =
                     partitions.get_mut(id.index()).ok_or_else(|| A::Error::custom("an unknown partition"))?;
                 Arc::make_mut(assignment).past = past;
             }
         }
-        let (histories, reserve, key_groups) = if level >= Level::HISTORIES {
+        let (histories, reserve, key_groups) = if level >= Level(6) {
             (take(&mut fields)?, take(&mut fields)?, take(&mut fields)?)
         } else {
             Default::default()
         };
-        let quarantine = if level >= Level::QUARANTINES { take(&mut fields)? } else { Default::default() };
+        let quarantine = if level >= Level(7) { take(&mut fields)? } else { Default::default() };
         let losses = if level >= Level::RECORDED_LOSSES { take(&mut fields)? } else { Default::default() };
         Ok(Table {
             incarnation,
@@ -228,12 +228,12 @@ mod tests {
 
     #[test]
     fn a_table_keeps_its_level() {
-        for level in (Level::FIRST.0..=Level::NEWEST.0).map(Level) {
+        for level in (Level(2).0..=Level::NEWEST.0).map(Level) {
             let mut bytes = postcard::to_stdvec(&table(level)).unwrap();
             bytes.push(42);
             assert_eq!(postcard::take_from_bytes::<Table>(&bytes).unwrap(), (table(level), &[42][..]));
         }
-        let nothing = Table::new(Incarnation(0), table(Level::FIRST).settings);
+        let nothing = Table::new(Incarnation(0), table(Level(2)).settings);
         let bytes = postcard::to_stdvec(&nothing).unwrap();
         assert_eq!(postcard::from_bytes::<Table>(&bytes).unwrap(), nothing);
     }

@@ -4,8 +4,6 @@
 //! it held, or when an operator has accepted a loss. Every change of an assignment passes through
 //! [`Assignment::retain_copies`], which derives the remembered copies from the difference between the old and the new
 //! assignment. A change can't drop a copy by leaving it out.
-//!
-//! Below level 5, a table forgets its eligible replicas whenever a learner is removed, or no learner is left.
 
 use super::{Assignment, EligibleReplica, HOLDERS_MAX, Stores, Table, TableChange};
 use crate::ids::{Epoch, Level, NodeId, PartitionId, Sequence, TableVersion};
@@ -89,8 +87,7 @@ impl TableChange {
                 Basis::Loss => (partition, Effect::Forgets),
             },
             TableChange::Complete { partition, .. } => (partition, Effect::Forgets),
-            // The last three don't say how far the new primary's log reaches. At level 5, `Continue` takes their place
-            // unless the partition has no other copy.
+            // The last three don't say how far the new primary's log reaches. Only stored Raft logs have them.
             TableChange::Assign { partition, .. }
             | TableChange::AcceptLoss { partition, .. }
             | TableChange::Recover { partition, .. }
@@ -102,9 +99,9 @@ impl TableChange {
 }
 
 impl Table {
-    /// Applies one change without advancing the version. Returns whether it had an effect.
-    pub fn apply_change(&mut self, change: &TableChange) -> bool {
-        let effect = change.effect().filter(|_| self.level >= Level::RETAINED_COPIES);
+    /// Applies one change, and derives the remembered copies from its effect. Returns whether it had an effect.
+    pub(super) fn change_with_copies(&mut self, change: &TableChange) -> bool {
+        let effect = change.effect();
         let before: Option<Arc<Assignment>> =
             effect.and_then(|(id, _)| self.partitions.get(id.index()).cloned());
         let applies: bool = self.change(change);
@@ -128,17 +125,12 @@ impl Table {
     /// A primary that is down commits nothing. Its partition keeps its copies even if so few members are up that one
     /// replica would be enough, as at the beginning of a restart of all nodes.
     pub(super) fn forget_replaced_copies(&mut self) {
-        let (needed, may_stall) = (self.replicas_needed(), self.level >= Level::RETAINED_COPIES);
         let live = self.live_members().map(|member| member.node);
         let needed_by: SmallMap<NodeId, usize> =
             live.map(|node| (node, self.replicas_needed_by(node))).collect();
         for assignment in &mut self.partitions {
-            let is_replaced: bool = match may_stall {
-                true => {
-                    needed_by.get(&assignment.primary).is_some_and(|&needed| assignment.isr.len() >= needed)
-                }
-                false => assignment.isr.len() >= needed || assignment.learners.is_empty(),
-            };
+            let is_replaced: bool =
+                needed_by.get(&assignment.primary).is_some_and(|&needed| assignment.isr.len() >= needed);
             if is_replaced && !assignment.eligible.is_empty() {
                 Arc::make_mut(assignment).forget_copies();
             }
@@ -154,26 +146,12 @@ impl Table {
     /// Whether `node` has to stay a member, because a partition lists a copy under this earlier process of a live member.
     /// A node announces only those of its earlier processes that are members.
     pub(super) fn identifies_copy(&self, node: NodeId) -> bool {
-        self.level >= Level::RETAINED_COPIES && self.has_successor(node) && self.lists_copy_of(node)
+        self.has_successor(node) && self.lists_copy_of(node)
     }
 
     /// Whether any partition lists `node` among the holders of its [copies](Assignment::copies).
     pub fn lists_copy_of(&self, node: NodeId) -> bool {
         self.partitions.iter().any(|held| held.copies().any(|holder| holder == node))
-    }
-
-    /// Describes the time before level 5 by the little that is known about it.
-    pub(super) fn begin_to_retain_copies(&mut self) {
-        let has_copies = |held: &&mut Arc<Assignment>| !held.eligible.is_empty() || !held.learners.is_empty();
-        for held in self.partitions.iter_mut().filter(has_copies).map(Arc::make_mut) {
-            let forks = held
-                .eligible
-                .iter()
-                .map(|eligible| eligible.shared_until)
-                .filter(|&last| last != Sequence::MAX);
-            held.past.inherited = forks.max().unwrap_or_default();
-            held.past.forks = vec![Fork { epoch: held.epoch, last: Sequence(0) }];
-        }
     }
 
     /// Whether the loss of one node's data may lose acknowledged writes of a partition, or keep it offline.
@@ -311,17 +289,16 @@ mod tests {
     const P: PartitionId = PartitionId(0);
     const NODES: [NodeId; 4] = [NodeId(1), NodeId(2), NodeId(3), NodeId(4)];
 
-    /// A table of level 5 whose partition is on the first two nodes.
+    /// A table whose partition is on the first two nodes.
     fn table() -> Table {
         let settings =
             ClusterSettings { partitions: 1, replicas: 2, min_copies: 2, survival: Survival::Auto };
         let mut table = Table::new(Incarnation(1), settings);
-        table
-            .apply(&NODES.map(|node| {
-                TableChange::PutMember(Member::up(node, "n".into(), ([127, 0, 0, 1], 1).into()))
-            }));
+        table.apply(&NODES.map(|node| {
+            TableChange::Admit(Member::up(node, "n".into(), ([127, 0, 0, 1], 1).into()), Level::OLDEST)
+        }));
         let assign = TableChange::Assign { partition: P, primary: NODES[0], backups: vec![NODES[1]] };
-        table.apply(&[TableChange::RaiseLevel(Level::RETAINED_COPIES), assign]);
+        table.apply(&[assign]);
         table
     }
 

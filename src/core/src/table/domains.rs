@@ -90,7 +90,7 @@ mod tests {
             ("192.0.2.2:2", Some("east")),
         ]);
         assert_eq!(names(&mixed), ["east", "192.0.2.1"]);
-        mixed.level = Level(7);
+        mixed.level = Level::OLDEST;
         assert_eq!(names(&mixed), ["east"]);
     }
 

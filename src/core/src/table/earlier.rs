@@ -1,18 +1,108 @@
-//! The migration of a partition table that an earlier release has stored.
+//! Reads the partition tables and the Raft logs of levels below [`Level::OLDEST`], and migrates them.
+//!
+//! A voter computes the table from its log, and even the log of a current cluster may begin with entries of an earlier level. The
+//! rules by which those entries were applied are therefore a disk format. No partition runs under such a table.
 
-use super::{Member, MemberStatus, Table, TableChange, TableEntry};
-use crate::ids::Level;
+#[cfg(test)]
+mod tests;
 
-/// The changes that raise a stored `table` to `level`, when its cluster restarts. All processes that such a table lists have
-/// ended. The changes have no effect on a table that has reached `level`.
+use super::{Assignment, Fork, Member, MemberStatus, Table, TableChange, TableEntry};
+use crate::ids::{Level, Sequence};
+use std::sync::Arc;
+
+/// The changes that raise a stored `table` to [`Level::OLDEST`], when its cluster restarts. All processes that such a table lists
+/// have ended. The changes have no effect on a table that has reached that level.
 ///
 /// **Invariant.** No migration gives up a data directory. A table below level 4 does not say which members have one, so every member
 /// counts as having one.
-pub fn raising(table: &Table, level: Level) -> TableEntry {
-    let lacks_directories: bool = table.level < level && table.stores.of.is_empty();
+pub fn raising(table: &Table) -> TableEntry {
+    let lacks_directories: bool = table.level < Level::OLDEST && table.stores.of.is_empty();
     let with_directory = |member: &Member| {
         TableChange::Enter(Member { status: MemberStatus::Down, ..member.clone() }, member.node.as_voter())
     };
     let members = table.members.values().filter(|_| lacks_directories).map(with_directory);
-    std::iter::once(TableChange::RaiseLevel(level)).chain(members).collect()
+    std::iter::once(TableChange::RaiseLevel(Level::OLDEST)).chain(members).collect()
+}
+
+/// The level below which `change` is skipped.
+fn first_level(change: &TableChange) -> Level {
+    use TableChange::*;
+    Level(match change {
+        Notify(_) | Swap { .. } | Return { .. } => 3,
+        Enter(..) | NoteVoters(_) | Resume { .. } | Catalog(..) | Map(_) => 4,
+        Continue { .. } | NoteGap { .. } => 5,
+        SetReserve(_) => 6,
+        Quarantine(_) => 7,
+        _ => 2,
+    })
+}
+
+impl Table {
+    /// Applies one change to a table below [`Level::OLDEST`].
+    pub(super) fn apply_earlier(&mut self, change: &TableChange) -> bool {
+        let level: Level = self.level;
+        match *change {
+            _ if level < first_level(change) => false,
+            TableChange::PutMember(ref member) if level < Level(3) => self.put_member(member),
+            // A leave cannot be cancelled.
+            TableChange::SetStatus(node, MemberStatus::Up) if level < Level(6) && !self.is_down(node) => {
+                false
+            }
+            // An eligible replica does not keep its process listed.
+            TableChange::RemoveMember(node)
+                if level < Level(5) && self.members.contains_key(&node) && !self.names(node) =>
+            {
+                self.retire(node);
+                true
+            }
+            _ if level < Level(5) => {
+                let applies: bool = self.change(change);
+                if self.level >= Level(5) {
+                    self.begin_to_retain_copies();
+                }
+                applies
+            }
+            _ => {
+                let applies: bool = self.change_with_copies(change);
+                if level < Level(6) {
+                    self.histories = Default::default();
+                }
+                applies
+            }
+        }
+    }
+
+    /// Ends an entry below level 5, where a table forgets its eligible replicas as soon as no learner is left. Returns false
+    /// at a later level.
+    pub(super) fn forget_earlier_copies(&mut self) -> bool {
+        if self.level >= Level(5) {
+            return false;
+        }
+        let needed: usize = self.replicas_needed();
+        for held in &mut self.partitions {
+            if !held.eligible.is_empty() && (held.isr.len() >= needed || held.learners.is_empty()) {
+                Arc::make_mut(held).eligible.clear();
+            }
+        }
+        true
+    }
+
+    /// Describes the time before level 5 by the little that is known about it.
+    fn begin_to_retain_copies(&mut self) {
+        let has_copies = |held: &&mut Arc<Assignment>| !held.eligible.is_empty() || !held.learners.is_empty();
+        for held in self.partitions.iter_mut().filter(has_copies).map(Arc::make_mut) {
+            let forks = held.eligible.iter().map(|eligible| eligible.shared_until);
+            held.past.inherited = forks.filter(|&last| last != Sequence::MAX).max().unwrap_or_default();
+            held.past.forks = vec![Fork { epoch: held.epoch, last: Sequence(0) }];
+        }
+    }
+
+    /// Whether some eligible replicas of `held` may lack committed records that no listed learner has. Below level 5, a replica
+    /// stayed eligible when the learner with those records became in sync. That takes three copies per write, and only the replica
+    /// that left last is then a safe base.
+    pub fn may_mislead_recovery(&self, held: &Assignment) -> bool {
+        let may_be_earlier: bool = held.past.forks.first().is_some_and(|fork| fork.last == Sequence(0));
+        let have_directories: bool = held.eligible.iter().any(|eligible| self.has_store(eligible.node));
+        may_be_earlier && have_directories && held.eligible.len() > 1 && self.replicas_needed() > 2
+    }
 }

@@ -82,7 +82,7 @@ impl Table {
 
     /// Begins a branch after the record `last`, because the assignment `before` has just been replaced.
     pub(super) fn branch(&mut self, partition: PartitionId, before: &Assignment, last: Sequence) {
-        let Some(now) = self.assignment(partition).filter(|_| self.level >= Level::HISTORIES) else { return };
+        let Some(now) = self.assignment(partition) else { return };
         let term = [now.primary.0, now.epoch.0, self.incarnation.0].map(u64::to_le_bytes);
         let id = HistoryId(BRANCH_ID_MIN + xxhash_rust::xxh3::xxh3_64(term.as_flattened()) % BRANCH_ID_MIN);
         let len_max: usize = (BRANCHES_IN_ALL / self.partitions.len()).clamp(BRANCHES.0, BRANCHES.1);
@@ -132,7 +132,7 @@ mod tests {
     fn first() -> Table {
         let settings =
             ClusterSettings { partitions: 1, replicas: 1, min_copies: 1, survival: Survival::Auto };
-        Table { level: Level::HISTORIES, ..Table::new(Incarnation(7), settings) }
+        Table::new(Incarnation(7), settings)
     }
 
     fn shares(table: &Table, other: &Table, sequence: u64) -> bool {

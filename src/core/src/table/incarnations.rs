@@ -85,9 +85,7 @@ impl Table {
             Table { incarnation, version: self.version.next(), carried_by, swaps, ..self.clone() };
         table.members.values_mut().for_each(|former| former.status = MemberStatus::Down);
         table.stores.voters.clear();
-        if table.level >= Level::DURABLE {
-            table.stores.of.insert(member.node, voter);
-        }
+        table.stores.of.insert(member.node, voter);
         table.members.insert(member.node, member);
         debug_assert_eq!(table.checks(), Ok(()));
         table

@@ -6,7 +6,7 @@
 //! entries.
 //!
 //! Rust clients keep a map's id for as long as they run, so a map that one of them has opened is *permanent*. Only
-//! *temporary* maps, which have been used by name alone, can be destroyed. Below level 4, all maps are permanent.
+//! *temporary* maps, which have been used by name alone, can be destroyed.
 
 use super::{
     ClusterSettings, MAP_COUNT_MAX, MapDefaults, MapDefinition, NAME_BYTES_MAX, Survival, Table, TableChange,
@@ -217,11 +217,10 @@ impl Table {
 
     /// Whether `change` would change this table.
     pub fn is_changed_by(&self, change: &MapChange) -> bool {
-        self.level >= Level::TEMPORARY_MAPS
-            && match change {
-                MapChange::Create(name) => self.map_id(name).is_none() && self.accepts_map(name),
-                MapChange::Destroy(map) => self.is_temporary(*map) && !self.catalog.is_read_only(),
-            }
+        match change {
+            MapChange::Create(name) => self.map_id(name).is_none() && self.accepts_map(name),
+            MapChange::Destroy(map) => self.is_temporary(*map) && !self.catalog.is_read_only(),
+        }
     }
 
     pub(super) fn change_map(&mut self, change: &MapChange) -> bool {
@@ -313,10 +312,5 @@ mod tests {
         assert!(table.define_map(&MapDefinition { name: "m".to_owned(), defaults: MapDefaults::default() }));
         assert!(!table.change_map(&MapChange::Destroy(map)));
         assert_eq!(table.permanent_map_id("m"), Some(map));
-    }
-
-    #[test]
-    fn there_are_no_temporary_maps_below_level_4() {
-        assert!(!table(Level(3)).change_map(&MapChange::Create("m".to_owned())));
     }
 }

@@ -45,9 +45,8 @@ impl Table {
     }
 
     pub(super) fn set_quarantine(&mut self, member: Option<NodeId>) -> bool {
-        let applies: bool = self.level >= Level::QUARANTINES
-            && member != self.quarantine.member
-            && member.is_none_or(|node| self.members.contains_key(&node));
+        let applies: bool =
+            member != self.quarantine.member && member.is_none_or(|node| self.members.contains_key(&node));
         if applies {
             // A quarantine that ends because the cluster needs the member does not make the next one a relapse.
             if let Some(node) = self.quarantine.member.filter(|_| self.quarantined().is_none()) {

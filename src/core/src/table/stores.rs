@@ -53,7 +53,7 @@ impl Table {
     /// Applies [`TableChange::Enter`](super::TableChange::Enter).
     pub(super) fn enter(&mut self, member: &Member, voter: VoterId) -> bool {
         let node = member.node;
-        if self.level < Level::DURABLE || self.is_retired(node) {
+        if self.is_retired(node) {
             return false;
         }
         // A request from a process that has ended may arrive late. It must not displace the running process.
@@ -70,10 +70,7 @@ impl Table {
 
     /// Applies [`TableChange::NoteVoters`](super::TableChange::NoteVoters).
     pub(super) fn note_voters(&mut self, voters: &[VoterId]) -> bool {
-        let applies = self.level >= Level::DURABLE
-            && voters.len() <= VOTERS_MAX
-            && is_distinct(voters)
-            && self.stores.voters != voters;
+        let applies = voters.len() <= VOTERS_MAX && is_distinct(voters) && self.stores.voters != voters;
         if applies {
             self.stores.voters = voters.to_vec();
         }

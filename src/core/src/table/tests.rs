@@ -17,7 +17,7 @@ fn table(count: u64) -> Table {
     let settings = ClusterSettings { partitions: 4, replicas: 2, min_copies: 2, survival: Survival::Auto };
     let mut table = Table::new(Incarnation(1), settings);
     for id in 1..=count {
-        assert!(one(&mut table, TableChange::PutMember(member(id))));
+        assert!(one(&mut table, TableChange::Admit(member(id), Level::OLDEST)));
     }
     let backups = vec![node(2)];
     assert!(one(&mut table, TableChange::Assign { partition: P, primary: node(1), backups }));
@@ -29,11 +29,11 @@ fn table(count: u64) -> Table {
 #[test]
 fn members_are_added_only_at_the_level_that_they_were_admitted_at() {
     let mut table = table(2);
-    assert!(!one(&mut table, TableChange::Admit(member(3), Level(3))), "the level has not risen yet");
-    assert!(one(&mut table, TableChange::RaiseLevel(Level(3))));
-    assert!(!one(&mut table, TableChange::PutMember(member(3))), "decided before the level rose");
-    assert!(!one(&mut table, TableChange::Admit(member(3), Level(2))));
-    assert!(one(&mut table, TableChange::Admit(member(3), Level(3))));
+    assert!(!one(&mut table, TableChange::Admit(member(3), Level::NEWEST)), "the level has not risen yet");
+    assert!(one(&mut table, TableChange::RaiseLevel(Level::NEWEST)));
+    assert!(!one(&mut table, TableChange::PutMember(member(3))));
+    assert!(!one(&mut table, TableChange::Admit(member(3), Level::OLDEST)), "decided before the level rose");
+    assert!(one(&mut table, TableChange::Admit(member(3), Level::NEWEST)));
     let leaving = Member { status: MemberStatus::Leaving, ..member(2) };
     assert!(one(&mut table, TableChange::PutMember(leaving)), "members are still updated");
 }
@@ -145,18 +145,16 @@ fn dead_replicas_are_removed_only_while_a_live_one_remains() {
 fn a_leaver_is_not_counted_on() {
     let mut table = table(2);
     assert!(one(&mut table, TableChange::SetStatus(node(2), MemberStatus::Leaving)));
-    assert!(!one(&mut table, TableChange::SetStatus(node(2), MemberStatus::Up)));
     assert_eq!(table.replicas_wanted(), 1);
     assert_eq!(table.replicas_needed(), 1);
     assert!(one(&mut table, remove(2)));
     assert!(one(&mut table, TableChange::RemoveMember(node(2))));
-    assert!(!one(&mut table, TableChange::PutMember(member(2))), "an id is never used again");
+    assert!(!one(&mut table, TableChange::Admit(member(2), Level::OLDEST)), "an id is never used again");
 }
 
 #[test]
 fn a_primary_that_is_down_may_not_commit_alone() {
     let mut table = table(2);
-    table.level = Level::RETAINED_COPIES;
     assert!(one(&mut table, down(1)));
     assert_eq!([1, 2].map(|number| table.replicas_needed_by(node(number))), [2, 1]);
 }
@@ -164,7 +162,6 @@ fn a_primary_that_is_down_may_not_commit_alone() {
 #[test]
 fn a_leaving_primary_does_not_replace_a_member_that_stays() {
     let mut table = table(2);
-    table.level = Level::RETAINED_COPIES;
     assert!(one(&mut table, TableChange::SetStatus(node(1), MemberStatus::Leaving)));
     assert_eq!([1, 2].map(|number| table.replicas_needed_by(node(number))), [2, 1]);
 }
@@ -253,7 +250,7 @@ fn the_last_owner_may_leave_with_its_replicas() {
 fn three_live_members_set_ever_three() {
     let mut table = table(2);
     assert!(one(&mut table, down(2)));
-    assert!(one(&mut table, TableChange::PutMember(member(3))));
+    assert!(one(&mut table, TableChange::Admit(member(3), Level::OLDEST)));
     assert!(!table.ever_three);
     assert!(one(&mut table, TableChange::SetStatus(node(2), MemberStatus::Up)));
     assert!(table.ever_three);
@@ -275,7 +272,7 @@ fn maps_and_names_are_bounded() {
     assert!(table.accepts_map("map 0") && !table.accepts_map("another"));
     let mut long = member(3);
     long.zone = Some("z".repeat(NAME_BYTES_MAX + 1));
-    assert!(!one(&mut table, TableChange::PutMember(long)));
+    assert!(!one(&mut table, TableChange::Admit(long, Level::OLDEST)));
 }
 
 #[test]
@@ -287,8 +284,9 @@ fn no_change_ever_spoils_the_table() {
         state ^= state << 17;
         (state >> 11) % bound
     };
-    for _ in 0..40 {
-        let mut table = table(3);
+    // Stored Raft logs have entries of every level.
+    for level in (2..=Level::NEWEST.0).map(Level).cycle().take(42) {
+        let mut table = Table { level, ..table(3) };
         for _ in 0..400 {
             let partition = PartitionId(below(5) as u16);
             let now = table.assignment(partition).map_or(0, |assignment| assignment.epoch.0);
@@ -296,7 +294,7 @@ fn no_change_ever_spoils_the_table() {
             let (who, other) = (node(1 + below(6)), node(1 + below(6)));
             let status = [MemberStatus::Up, MemberStatus::Down, MemberStatus::Leaving];
             let change = match below(16) {
-                0 | 1 => TableChange::PutMember(member(who.0)),
+                0 | 1 => TableChange::Admit(member(who.0), table.level),
                 2 | 3 => TableChange::SetStatus(who, status[below(3) as usize]),
                 4 => TableChange::RemoveMember(who),
                 5 => TableChange::Assign { partition, primary: who, backups: vec![other] },
@@ -400,18 +398,6 @@ fn a_removed_replica_stays_eligible_while_writes_need_a_learner() {
 
 #[test]
 fn an_eligible_replica_is_forgotten_once_it_may_lack_writes() {
-    // Once the learner is removed, no learner has the writes that the eligible replica lacks.
-    let mut table = exposed(Sequence(9), false);
-    assert!(one(&mut table, TableChange::RemoveLearner { partition: P, epoch: Epoch(1), node: node(3) }));
-    assert!(table.partitions[0].eligible.is_empty());
-    // A second learner that is added at once doesn't help, because it lacks the records of the first learner.
-    let mut table = exposed(Sequence(9), false);
-    let swap = [
-        TableChange::RemoveLearner { partition: P, epoch: Epoch(1), node: node(3) },
-        TableChange::AddLearner { partition: P, epoch: Epoch(1), node: node(3) },
-    ];
-    assert_eq!(table.apply(&swap).applied, 2);
-    assert!(table.partitions[0].eligible.is_empty());
     // With two in-sync replicas, writes no longer need a learner, so the eligible replica is forgotten.
     let mut table = exposed(Sequence(9), false);
     let change = complete(&table, 3);
@@ -427,11 +413,6 @@ fn an_eligible_replica_is_forgotten_once_it_may_lack_writes() {
     ];
     assert_eq!(table.apply(&swap).applied, 3);
     assert!(table.partitions[0].eligible.is_empty());
-    // A removed replica doesn't become eligible if the same entry adds no learner.
-    let mut alone = self::table(3);
-    assert!(one(&mut alone, down(2)));
-    assert!(one(&mut alone, TableChange::RemoveReplica { partition: P, epoch: Epoch(1), node: node(2) }));
-    assert!(alone.partitions[0].eligible.is_empty());
 }
 
 #[test]
@@ -454,13 +435,6 @@ fn recovery_needs_an_offline_partition_and_a_listed_replica() {
     assert_eq!((assignment.epoch, assignment.primary), (Epoch(2), node(2)));
     assert_eq!((assignment.isr.as_slice(), assignment.learners.len()), (&[node(2)][..], 0));
     assert_eq!(assignment.origin, Epoch(1), "what it holds is not void");
-
-    let mut table = exposed(Sequence(9), false);
-    assert!(one(&mut table, TableChange::RemoveLearner { partition: P, epoch: Epoch(1), node: node(3) }));
-    assert!(one(&mut table, TableChange::SetStatus(node(2), MemberStatus::Up)));
-    assert!(one(&mut table, down(1)));
-    assert!(!one(&mut table, recover(1, 2, false)), "writes may be missing");
-    assert!(one(&mut table, recover(1, 2, true)), "an operator may");
 }
 
 #[test]

@@ -212,27 +212,6 @@ impl ClusterTime {
         true
     }
 
-    /// Like [`ClusterTime::join`], for a `member` that runs the first release, which doesn't answer time requests. Uses
-    /// the time from the member's hello (its first message on a connection) if there is one, and otherwise the local
-    /// wall clock, as that release does.
-    pub fn join_from_hello(&mut self, now: Now, member: NodeId, incarnation: Incarnation) {
-        let sample = self.samples.get(&member);
-        let own_ms = self.machine_offset_ms.unwrap_or(offset_ms(now.wall_ms, now.mono_us));
-        let offset_ms = sample.map_or(own_ms, |sample| sample.offset_ms);
-        self.cluster = Some(incarnation);
-        self.set(now, choose_offset(own_ms, offset_ms, 0));
-    }
-
-    /// Records `wall_ms`, the cluster time that `member` sent in its hello.
-    pub fn greeted(&mut self, now: Now, member: NodeId, incarnation: Incarnation, wall_ms: u64) {
-        if wall_ms <= Version::MAX.wall_ms() {
-            let (offset_ms, at_us, round_trip_us) =
-                (offset_ms(wall_ms, now.mono_us), now.mono_us, ANSWER_US_MAX);
-            let sample = ClockSample { offset_ms, incarnation, at_us, round_trip_us, is_compared: false };
-            self.samples.insert(member, sample);
-        }
-    }
-
     /// Moves this node's time towards the median of its own time and the times received from other members. Of two
     /// middle values it takes the later one, because a large difference only arises when a clock stood still. A member
     /// that has missed a request or has no link does not count. Returns how many milliseconds the time jumped forward.
@@ -462,22 +441,6 @@ mod tests {
             assert!(time.asks(now.mono_us, B));
             assert_eq!(time.compare(now, CLUSTER), 5_000);
         }
-    }
-
-    #[test]
-    fn an_impossible_time_in_a_hello_is_ignored() {
-        for wall_ms in [Version::MAX.wall_ms() + 1, 1 << 63, u64::MAX] {
-            let mut time = member();
-            time.greeted(reading(1, 0), B, CLUSTER, wall_ms);
-            assert!(!time.join(reading(1, 0), CLUSTER));
-        }
-    }
-
-    #[test]
-    fn the_time_in_a_hello_is_not_compared() {
-        let mut time = member();
-        time.greeted(reading(1, 0), A, CLUSTER, reading(1, HOUR_MS).wall_ms);
-        assert_eq!(time.compare(reading(1, 0), CLUSTER), 0);
     }
 
     #[test]

@@ -63,15 +63,14 @@ impl CatalogRequests {
 mod tests {
     use super::*;
     use ringdove_core::catalog::CatalogChange;
-    use ringdove_core::ids::{Incarnation, Level};
+    use ringdove_core::ids::Incarnation;
     use ringdove_core::table::{ClusterSettings, Member, Survival};
 
     #[test]
     fn a_large_request_gets_its_own_entry_and_is_not_proposed_again_soon() {
         let settings =
             ClusterSettings { partitions: 1, replicas: 1, min_copies: 1, survival: Survival::Auto };
-        let (me, mut table) =
-            (NodeId(1), Table { level: Level::SCRIPTS, ..Table::new(Incarnation(1), settings) });
+        let (me, mut table) = (NodeId(1), Table::new(Incarnation(1), settings));
         table.members.insert(me, Member::up(me, "me".into(), ([127, 0, 0, 1], 1).into()));
         let request =
             CatalogRequest { number: 1, changes: vec![CatalogChange::DeleteLibrary(vec![0; 1 << 20])] };

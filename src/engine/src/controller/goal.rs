@@ -14,7 +14,7 @@ use super::reserve::next_basis;
 use super::setbacks::Setback::{self, Lagged, Paused, Refused};
 use super::setbacks::{Key, Setbacks};
 use super::usage::{Bookkeeping, Sizes, Usage};
-use ringdove_core::ids::{Level, NodeId, PartitionId};
+use ringdove_core::ids::{NodeId, PartitionId};
 use ringdove_core::table::{Assignment, ReserveBasis, Table};
 use ringdove_core::time::Now;
 use std::collections::BTreeSet;
@@ -89,7 +89,7 @@ impl Goal {
     pub(super) fn reserve_basis(&self, table: &Table, observed: &Observed) -> Option<ReserveBasis> {
         let mut memories = table.owners().filter_map(|member| observed.memories.get(&member.node));
         let limited = memories.find(|it| it.bytes_max > 0 && !it.eviction.evicts_any_key());
-        let eviction = limited.filter(|_| table.level >= Level::CEILINGS)?.eviction;
+        let eviction = limited?.eviction;
         next_basis(table, &observed.memories, eviction, &|| self.planned_memory(table, observed))
     }
 

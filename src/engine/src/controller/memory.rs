@@ -2,7 +2,7 @@
 
 use super::placement::{Candidate, Limits};
 use super::reserve::{MemoryBounds, Reserve, Share};
-use ringdove_core::ids::{Level, NodeId};
+use ringdove_core::ids::NodeId;
 use ringdove_core::small_map::SmallMap;
 use ringdove_core::sort;
 use ringdove_core::table::{Domain, Member, Table};
@@ -57,8 +57,7 @@ pub(super) fn candidates(table: &Table, memories: &Memories) -> Vec<Candidate> {
     let [least, median, most] = [0, known.len() / 2, known.len().saturating_sub(1)]
         .map(|at| known.get(at).map_or_else(NodeMemory::default, |it| **it));
     let weighs_limits: bool = (1..most.bytes_max).contains(&least.bytes_max)
-        && owners.iter().all(|member| member.weight == owners[0].weight)
-        && table.level >= Level::PLACEMENT_BY_BYTES;
+        && owners.iter().all(|member| member.weight == owners[0].weight);
     let reserve = Reserve::of(table);
     let wanted: Share = if reserve.is_spent { Share::WHOLE } else { Share::usual(table) };
     let candidate = |member: &&Member| {

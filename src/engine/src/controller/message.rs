@@ -1,7 +1,4 @@
 //! The controller's messages: reports from members, and orders to them.
-//!
-//! "From level 3 on" marks the messages that require cluster level 3. A level is a numbered set of protocol features
-//! that all members support.
 
 use ringdove_core::catalog::CatalogRequest;
 use ringdove_core::ids::{Epoch, Level, NodeId, PartitionId, Sequence, TableVersion};
@@ -68,32 +65,31 @@ pub enum Report {
         /// The learner that sent the records.
         learner: NodeId,
     },
-    /// An operator changes the replica counts. From level 3 on.
+    /// An operator changes the replica counts.
     SetReplicas(CopyCounts),
-    /// A client sets which classes of keyspace notifications are published. From level 3 on.
+    /// A client sets which classes of keyspace notifications are published.
     Notify(Classes),
-    /// A client swaps two databases. From level 3 on.
+    /// A client swaps two databases.
     Swap(Swap),
     /// The sender is about to stop and will return with its data, so other members should take over as primaries. The
-    /// report is repeated until [`Order::Stop`] arrives. From level 3 on.
+    /// report is repeated until [`Order::Stop`] arrives.
     Stop,
-    /// Clients change scripts or functions. From level 4 on.
+    /// Clients change scripts or functions.
     Catalog(CatalogRequest),
-    /// Olric's clients create or destroy a map. From level 4 on.
+    /// Olric's clients create or destroy a map.
     Map(MapChange),
-    /// An operator removes this member, which is down. The leader must support level 5, but the cluster need not be at
-    /// that level, because the missing member may be what keeps it from rising.
+    /// An operator removes this member, which is down.
     Forget(NodeId),
-    /// The learners of a partition lack records that its eligible replicas need. From level 5 on.
+    /// The learners of a partition lack records that its eligible replicas need.
     Gap {
         /// The partition.
         partition: PartitionId,
         /// The partition's epoch.
         epoch: Epoch,
     },
-    /// The sizes in bytes of the partitions of which the sender is the primary. From level 5 on.
+    /// The sizes in bytes of the partitions of which the sender is the primary.
     Sizes(Vec<(PartitionId, u64)>),
-    /// The primary reports a learner that has no room for its snapshot. From level 5 on.
+    /// The primary reports a learner that has no room for its snapshot.
     NoRoom {
         /// The partition.
         partition: PartitionId,
@@ -102,11 +98,11 @@ pub enum Report {
         /// The learner.
         node: NodeId,
     },
-    /// Asks for an [`Order::Forecast`] with this number. The leader must support level 6, but the cluster need not be at that level.
+    /// Asks for an [`Order::Forecast`] with this number.
     CheckCapacity(u64, CapacityQuestion),
-    /// The sender no longer wants to leave. From level 6 on.
+    /// The sender no longer wants to leave.
     Stay,
-    /// The partitions that lack a replica, and of which the sender's data directory has an outdated one. From level 6 on.
+    /// The partitions that lack a replica, and of which the sender's data directory has an outdated one.
     OldReplicas(Vec<PartitionId>),
     /// An operator changes the rule for failures. From level 8 on.
     SetSurvival(Survival),
@@ -116,19 +112,8 @@ impl Report {
     /// The lowest cluster level at which this report may be sent.
     pub fn since(&self) -> Level {
         match self {
-            Report::SetReplicas(_) | Report::Notify(_) => Level::SETTINGS,
-            Report::Swap(_) => Level::DATABASES,
-            Report::Stop => Level::RESTARTS,
-            Report::Catalog(_) => Level::SCRIPTS,
-            Report::Map(_) => Level::TEMPORARY_MAPS,
-            Report::Forget(_) => Level::FORGET,
-            Report::Gap { .. } => Level::RETAINED_COPIES,
-            Report::Sizes(_) | Report::NoRoom { .. } => Level::PLACEMENT_BY_BYTES,
-            Report::CheckCapacity(..) => Level::CAPACITY_CHECKS,
-            Report::OldReplicas(_) => Level::OLD_REPLICAS,
-            Report::Stay => Level::CANCELLED_LEAVES,
             Report::SetSurvival(_) => Level::CHANGEABLE_SURVIVAL,
-            _ => Level::FIRST,
+            _ => Level::OLDEST,
         }
     }
 }
@@ -186,9 +171,7 @@ pub enum Order {
         /// The in-sync replica that is to take over.
         to: NodeId,
     },
-    /// Like [`Order::Seal`], but for offline partitions, and answered with [`Report::Held`]. The order goes to the
-    /// learners and to the eligible replicas (those that have left the in-sync set, but may still be complete). From
-    /// level 5 on, and once data loss is accepted, the order goes to all live members.
+    /// Like [`Order::Seal`], but for offline partitions, and answered with [`Report::Held`].
     SealEligible {
         /// The dead primary.
         deposed: NodeId,
@@ -206,7 +189,7 @@ pub enum Order {
         to: NodeId,
     },
     /// The answer to [`Report::Stop`]. From this table version on, the member is only the primary of partitions that no
-    /// other member can take, and no more partitions are handed to it. From level 3 on.
+    /// other member can take, and no more partitions are handed to it.
     Stop(TableVersion),
     /// The answer to the [`Report::CheckCapacity`] with this number. It is sent once for each report.
     Forecast(u64, Box<Forecast>),

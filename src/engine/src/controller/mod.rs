@@ -224,9 +224,9 @@ impl Controller {
         }
     }
 
-    /// The level of this leader's partition table; `Level::FIRST` if this node doesn't lead.
+    /// The level of this leader's partition table; `Level::OLDEST` if this node doesn't lead.
     pub fn level(&self) -> Level {
-        self.leading.as_ref().map_or(Level::FIRST, LeaderState::level)
+        self.leading.as_ref().map_or(Level::OLDEST, LeaderState::level)
     }
 
     /// Drops the join requests of nodes that can no longer become members.
@@ -336,7 +336,7 @@ impl Controller {
         self.observed.with_directory.insert(node);
     }
 
-    /// Records the voter id of a node's data directory. From cluster level 4 on, the leader adds the id to the table.
+    /// Records the voter id of a node's data directory. The leader adds the id to the table.
     pub fn keeps_store(&mut self, now: Now, node: NodeId, voter: VoterId) {
         if self.observed.stores.insert(node, voter) != Some(voter) {
             self.observe(now, node);

@@ -66,8 +66,6 @@ pub(super) struct Observed {
     pub(super) bases: Bases,
     /// See [`Controller::note_stop`](super::Controller::note_stop).
     pub(super) stopping: BTreeSet<NodeId>,
-    /// Nodes that have been linked, and so have had the chance to announce a data directory.
-    met: BTreeSet<NodeId>,
     /// Nodes that have data directories.
     pub(super) with_directory: BTreeSet<NodeId>,
     /// See [`Controller::set_late_disks`](super::Controller::set_late_disks).
@@ -100,7 +98,6 @@ impl Observed {
         if live {
             self.links_us.entry(node).or_insert(now.mono_us);
             self.replaced_us.remove(&node);
-            self.met.insert(node);
         } else {
             self.links_us.remove(&node);
         }
@@ -218,9 +215,7 @@ impl Observed {
         if !table.members.contains_key(&node) {
             return !knows_directories;
         }
-        let may_have_directory: bool = table.has_store(node)
-            || self.with_directory.contains(&node)
-            || (knows_directories && table.level < Level::DURABLE && !self.met.contains(&node));
+        let may_have_directory: bool = table.has_store(node) || self.with_directory.contains(&node);
         let may_move: bool =
             knows_directories && self.given_up_us(node).is_some_and(|at_us| now.mono_us < at_us);
         (!may_have_directory && self.is_lost(now, node)
@@ -246,7 +241,6 @@ impl Observed {
         self.memories.retain(|&node, _| wanted(node));
         self.foreign_members.retain(|&node| wanted(node));
         self.replaced_us.retain(|&node, _| wanted(node));
-        self.met.retain(|&node| wanted(node) || self.links_us.contains_key(&node));
         self.displaced.retain(|&node| wanted(node));
         self.stores.retain(|&node, _| wanted(node) || self.links_us.contains_key(&node));
     }

@@ -7,7 +7,7 @@ use super::goal::Goal;
 use super::message::Report;
 use super::removal::check_removal;
 use super::setbacks::Setback;
-use ringdove_core::ids::{Epoch, Level, NodeId, PartitionId, TableVersion, VoterId};
+use ringdove_core::ids::{Epoch, NodeId, PartitionId, TableVersion, VoterId};
 use ringdove_core::notifications::Classes;
 use ringdove_core::small_map::SmallMap;
 use ringdove_core::table::{
@@ -207,14 +207,13 @@ impl Requests {
             let is_new = known.is_none();
             let member = Member { status, ..member.clone() };
             draft.push(match stores.get(&member.node) {
-                Some(&voter) if level >= Level::DURABLE => TableChange::Enter(member, voter),
-                _ if is_new && level >= Level::ADMISSION => TableChange::Admit(member, level),
-                _ => TableChange::PutMember(member),
+                Some(&voter) => TableChange::Enter(member, voter),
+                None if is_new => TableChange::Admit(member, level),
+                None => TableChange::PutMember(member),
             });
         }
         for (node, &voter) in stores {
-            if draft.table.level >= Level::DURABLE
-                && draft.table.stores.of.get(node) != Some(&voter)
+            if draft.table.stores.of.get(node) != Some(&voter)
                 && let Some(member) = draft.table.members.get(node).cloned()
             {
                 draft.push(TableChange::Enter(member, voter));
@@ -283,10 +282,10 @@ impl Requests {
         for change in self.map_changes.drain(..) {
             draft.push(TableChange::Map(change));
         }
-        if let Some(replicas) = self.replicas.take().filter(|_| draft.table.level >= Level::SETTINGS) {
+        if let Some(replicas) = self.replicas.take() {
             draft.push(TableChange::SetReplicas(replicas));
         }
-        if let Some(classes) = self.notifications.take().filter(|_| draft.table.level >= Level::SETTINGS) {
+        if let Some(classes) = self.notifications.take() {
             draft.push(TableChange::Notify(classes));
         }
         if let Some(rule) = self.survival.take() {

@@ -181,7 +181,7 @@ impl Usage {
     }
 }
 
-/// The size of each partition. A new leader has no reports yet, and neither has a cluster below level 5. An unreported partition
+/// The size of each partition. A new leader has no reports yet. An unreported partition
 /// therefore gets an equal share of the memory on its primary that the reported ones do not explain.
 fn all_sizes(table: &Table, memories: &Memories, reported: &Sizes) -> Vec<u64> {
     let mut unexplained: SmallMap<NodeId, (u64, u64)> =

@@ -63,7 +63,7 @@ impl Ceiling {
             true => cx.peers.ceiling(),
             false => cx.peers.get(node).and_then(|peer| peer.ceiling),
         };
-        // A node that does not support level 6 announces nothing.
+        // A node announces nothing before its first heartbeat.
         let assumed = || {
             if cx.view.now.mono_us < self.restored_us { bytes_max } else { cx.view.bytes_writable(bytes_max) }
         };

@@ -266,7 +266,7 @@ impl Engine {
     /// node knows that.
     fn report_old_replicas(&mut self) {
         let view: &NodeView = &self.node.cx.view;
-        if view.table.level < Level::OLD_REPLICAS || view.processes.is_empty() {
+        if view.processes.is_empty() {
             return;
         }
         let is_old = |id: &PartitionId| {
@@ -294,7 +294,7 @@ impl Engine {
         }
         last.measures_at_us = now_us + MEASURE_US;
         node.note_memory();
-        if node.cx.view.table.level < Level::PLACEMENT_BY_BYTES || node.cx.view.table.members.len() < 2 {
+        if node.cx.view.table.members.len() < 2 {
             return;
         }
         let figures = node.cx.view.table.partition_ids().zip(self.lanes.figures());

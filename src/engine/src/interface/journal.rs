@@ -61,7 +61,7 @@ impl<'a> JournalHandle<'a> {
         let table: &Table = &self.node.cx.view.table;
         let level =
             if table.incarnation.0 != 0 { Some(table.level) } else { self.journal_state.level_at_start };
-        self.write_identity(now, level.unwrap_or(Level::FIRST));
+        self.write_identity(now, level.unwrap_or(Level::OLDEST));
     }
 
     /// Appends everything that the journal knows about this directory and its peers, as far as `level` has items for it.
@@ -77,7 +77,8 @@ impl<'a> JournalHandle<'a> {
         for node in earlier.copied().chain([self.node.cx.view.me]).collect::<Vec<_>>() {
             self.push(&Item::Process { node });
         }
-        if level >= Level::ANCESTRY {
+        // Until the migration, the release that wrote the directory can still open it.
+        if level >= Level(5) {
             self.with_marks(Marks::write_ancestry);
         }
         self.with_marks(Marks::write_all);
@@ -121,13 +122,10 @@ impl<'a> JournalHandle<'a> {
         }
     }
 
-    /// Journals that this process has entered a cluster of level 4 or later. Does nothing until that is the case.
+    /// Journals that this process has entered a cluster. Does nothing until that is the case.
     pub(super) fn write_entry(&mut self) {
         let (table, voter) = (&self.node.cx.view.table, self.node.voting.voter());
-        if table.incarnation.0 != 0
-            && table.level >= Level::DURABLE
-            && self.node.directories.marks.enter(voter)
-        {
+        if table.incarnation.0 != 0 && self.node.directories.marks.enter(voter) {
             self.with_marks(Marks::write_all);
         }
     }
@@ -135,7 +133,7 @@ impl<'a> JournalHandle<'a> {
     /// Journals the progress that peers have reported since the last call.
     pub(super) fn write_notes(&mut self) {
         self.with_marks(Marks::write_notes);
-        if self.node.cx.view.table.level >= Level::ANCESTRY {
+        if self.node.cx.view.table.incarnation.0 != 0 {
             self.with_marks(Marks::write_peer_ancestries);
         }
     }

@@ -120,14 +120,9 @@ impl Engine {
         self.node.met_older(now, quic);
     }
 
-    /// Records the contents of `peer`'s hello: the newest level (set of protocol features) that it supports, and its
-    /// cluster's time (0 if it has none). Call this before [`Engine::link_up`]. Otherwise the peer is only sent
-    /// messages of the first level.
-    pub fn greeted(&mut self, now: Now, peer: NodeId, level: Level, incarnation: Incarnation, wall_ms: u64) {
+    /// Records the newest level that `peer` supports, according to its hello. Call this before [`Engine::link_up`].
+    pub fn greeted(&mut self, peer: NodeId, level: Level) {
         self.node.cx.peers.builds.met(peer, level);
-        if self.node.cx.peers.level(peer) < Level::TIME && wall_ms != 0 {
-            self.node.clock.time.greeted(now, peer, incarnation, wall_ms);
-        }
     }
 
     /// Ends the lease from `peer`, which has reported that it no longer knows the link. Either the peer was restarted,
@@ -175,7 +170,7 @@ impl Engine {
         self.node.seeds_answered(now, seeds, settings)
     }
 
-    /// Sets the key groups of a cluster that this node forms. A cluster with one partition, or below level 6, gets none.
+    /// Sets the key groups of a cluster that this node forms. A cluster with one partition gets none.
     pub fn set_key_groups(&mut self, groups: KeyGroups) {
         self.node.cx.process.key_groups = groups;
     }

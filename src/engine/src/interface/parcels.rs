@@ -56,13 +56,11 @@ impl Engine {
     pub(super) fn posts_records(&self, from: NodeId, frame_bytes: usize) -> bool {
         let Some(records_min) = self.inbox_records_min() else { return false };
         let (peers, mutation) = (&self.node.cx.peers, self.config().mutation);
-        // For an earlier build, an answered heartbeat means that all batches before it are answered.
-        peers.level(from) >= Level::SHARED_LINKS
-            && match peers.unapplied_batches(from) {
-                0 => frame_bytes >= records_min * RECORD_BYTES,
-                _ if mutation.is(Mutant::AcknowledgeOutOfOrder) => false,
-                waiting => waiting < UNAPPLIED_MAX || mutation.is(Mutant::UnboundedInbox),
-            }
+        match peers.unapplied_batches(from) {
+            0 => frame_bytes >= records_min * RECORD_BYTES,
+            _ if mutation.is(Mutant::AcknowledgeOutOfOrder) => false,
+            waiting => waiting < UNAPPLIED_MAX || mutation.is(Mutant::UnboundedInbox),
+        }
     }
 
     #[inline(always)]

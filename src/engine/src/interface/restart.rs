@@ -114,7 +114,7 @@ impl Replay {
     /// See [`Unusable`]. The node can't start with this journal.
     pub fn finish(self, engine: &mut Engine, findings: Findings) -> Result<ReadJournal, Unusable> {
         let (first_level, mutation) = (engine.node.cx.first_level(), engine.config().mutation);
-        let (holds_level, oldest) = (engine.config().holds_level, engine.config().peers.level_min);
+        let holds_level: bool = engine.config().holds_level;
         let state: &ReplayState = engine.replay_state();
         if self.is_damaged && state.table.is_none() {
             return Err(Unusable::MissingTable);
@@ -133,7 +133,7 @@ impl Replay {
             Condition::Whole
         };
         let level: Level = state.table.as_ref().map_or(first_level, |table| table.level);
-        if holds_level && level < oldest {
+        if holds_level && level < Level::OLDEST {
             return Err(Unusable::HeldLevel(level));
         }
         Ok(ReadJournal { level, keys: state.keys(), condition, findings })
@@ -258,18 +258,14 @@ impl Engine {
             // one of them without that process learning of it.
             let processes = if condition == Condition::Copied { Vec::new() } else { processes };
             self.node.start_without_cluster(processes, standing);
-            self.journal().write_identity(now, Level::FIRST);
+            self.journal().write_identity(now, Level::OLDEST);
             return false;
         };
         // The segment has the level of the journal's table, whatever the Raft log proposes.
         let level: Level = table.level;
         let log =
             log.filter(|log| condition != Condition::Copied && is_intact(log, replay, &table, is_moved));
-        if log.is_none()
-            && condition != Condition::Copied
-            && table.level >= Level::DURABLE
-            && replay.own.is_some()
-        {
+        if log.is_none() && condition != Condition::Copied && replay.own.is_some() {
             tracing::warn!(
                 "the Raft log of the data directory is missing, damaged or older than the journal: this node keeps its data, \
                  and votes again once the others have admitted it"
@@ -278,7 +274,7 @@ impl Engine {
         // The Raft log is always synced, whatever the journal's sync policy is, so it may be ahead of the journal.
         let logged = log.as_ref().and_then(|log| log.table.as_deref());
         if let Some(logged) =
-            logged.filter(|it| it.level >= Level::DURABLE && it.supersedes(&table) && lists_own(it))
+            logged.filter(|it| it.level >= Level(4) && it.supersedes(&table) && lists_own(it))
         {
             table = logged.clone();
         }

@@ -5,7 +5,7 @@
 //! lost. Its ancestry never contains those runs.
 //!
 //! The ancestry is derived from the [`OwnNote`]s in the journal, so it exists from level 4 on, and reaches back to the
-//! oldest segment. From [`Level::ANCESTRY`](ringdove_core::ids::Level::ANCESTRY) on, each segment repeats the ancestry,
+//! oldest segment. From level 5 on, each segment repeats the ancestry,
 //! which therefore survives compaction.
 //!
 //! A node also journals the ancestry of each peer's directory as a [`PeerAncestry`]. Two histories of one directory are thus

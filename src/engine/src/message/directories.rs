@@ -35,7 +35,7 @@ impl Returned {
     }
 }
 
-/// What a node announces about its data directory from level 4 on.
+/// What a node announces about its data directory.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Store {
     /// The voter id that the node uses.
@@ -81,9 +81,9 @@ pub enum DirectoryMessage {
     /// Tells the receiver that it is a seed of the sender, which has restarted with its directory. The receiver may not
     /// find the sender otherwise, because its own seeds may name the sender's old address.
     IsSeed,
-    /// The earlier runs of the sender's directory. It precedes [`DirectoryMessage::Opened`], from level 5 on.
+    /// The earlier runs of the sender's directory. It precedes [`DirectoryMessage::Opened`].
     Descends(Box<Ancestry>),
     /// The ancestry of an absent member's directory, as the sender last saw it. A node sends this to a returning node
-    /// before [`DirectoryMessage::Checked`], from level 5 on.
+    /// before [`DirectoryMessage::Checked`].
     Witnessed(Box<PeerAncestry>),
 }

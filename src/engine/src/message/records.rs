@@ -18,7 +18,7 @@ pub struct Records<'a> {
     pub first: Sequence,
     /// The number of records.
     pub count: u32,
-    /// Whether the operation of the last record continues in the next message; from protocol level 3 on.
+    /// Whether the operation of the last record continues in the next message.
     pub goes_on: bool,
     /// All records up to this sequence number are committed.
     pub commit: Sequence,

@@ -13,7 +13,7 @@ pub(crate) struct Use {
     pub partition: PartitionId,
     /// The first 32 bits of the key's hash.
     pub prefix: u32,
-    /// Whether the use stands for [`Use::PER_SAMPLE`] reads. Exists since level 6.
+    /// Whether the use stands for [`Use::PER_SAMPLE`] reads.
     pub is_sample: bool,
 }
 

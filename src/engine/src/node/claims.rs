@@ -46,13 +46,6 @@ impl Claims {
         }
     }
 
-    /// Earlier builds send no claims, so the members in their partition table take the place of one.
-    pub(super) fn record_table(&mut self, peers: &Peers, from: NodeId, table: &Table) {
-        if peers.level(from) < Level::SEED_CLAIMS {
-            self.record(peers, from, table.members.values().map(|member| member.quic).collect());
-        }
-    }
-
     /// Records that this node has given way to the cluster of the node at `address`.
     pub(super) fn await_rival(&mut self, now_us: u64, address: SocketAddr) {
         self.rival = (!self.known.contains(&address)).then_some((address, now_us + REDIAL_US));

@@ -51,10 +51,10 @@ impl ClockSync {
         now
     }
 
-    /// Asks `node` for its time, if its build supports that request.
+    /// Asks `node` for its time.
     pub(crate) fn request_time(&mut self, cx: &mut Context, node: NodeId) {
         let now_us = cx.view.now.mono_us;
-        if cx.peers.level(node) >= Level::TIME && self.time.asks(now_us, node) {
+        if self.time.asks(now_us, node) {
             cx.peers.send_control(node, &Message::TimePull { asked_us: now_us });
         }
     }
@@ -138,14 +138,11 @@ impl Node {
         }
         let Node { cx, clock, .. } = self;
         if !clock.time.join(cx.view.now, table.incarnation) {
-            // Without a link to the sender, neither its protocol level nor its time is known.
-            let Some(from) = from.filter(|&from| cx.peers.linked(from)) else { return false };
-            if cx.peers.level(from) >= Level::TIME {
+            if let Some(from) = from.filter(|&from| cx.peers.linked(from)) {
                 clock.request_time(cx, from);
                 cx.queues.pull_table(from);
-                return false;
             }
-            clock.time.join_from_hello(cx.view.now, from, table.incarnation);
+            return false;
         }
         clock.switch_time(
             &mut cx.view,

@@ -137,8 +137,7 @@ impl Contact {
         let quarantined: Option<NodeId> = table.quarantined();
         let sharers: Arc<[NodeId]> =
             members.iter().copied().filter(|&node| Some(node) != quarantined).collect();
-        let is_large: bool = table.level >= Level::RESTING_LINKS
-            && table.requires_majority()
+        let is_large: bool = table.requires_majority()
             && table.is_live(me)
             && members.len() > cx.view.config.peers.small_cluster_max;
         let led = || table.partitions.iter().filter(|held| held.primary == me);

@@ -105,10 +105,6 @@ impl Departure {
             _ if self.is_final => {
                 Err("ERR This node leaves because it is being stopped: start it again afterwards")
             }
-            _ if view.table.level < Level::CANCELLED_LEAVES => Err(
-                "ERR A leave can only be cancelled from level 6 on. A node with a data directory stays a member if you \
-                 restart it",
-            ),
             // The status `Up` confirms a cancellation only if the leave has been committed before.
             _ if own_status(view) != Some(MemberStatus::Leaving) => {
                 Err("TRYAGAIN The leader has not recorded the leave yet")
@@ -129,7 +125,7 @@ impl Departure {
     pub(crate) fn report(&self, view: &NodeView) -> Option<Report> {
         match (self.stage, own_status(view)?) {
             (Stage::Leaving | Stage::Left, _) => Some(Report::Leave),
-            (_, MemberStatus::Leaving) if view.table.level >= Level::CANCELLED_LEAVES => Some(Report::Stay),
+            (_, MemberStatus::Leaving) => Some(Report::Stay),
             _ => None,
         }
     }

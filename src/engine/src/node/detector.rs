@@ -111,7 +111,7 @@ impl Watch {
 /// Whether the voters of this cluster detect failures directly. The survivor of a cluster that needs no majority may continue
 /// alone, which a wrong verdict would make costly.
 fn is_direct(table: &Table) -> bool {
-    table.level >= Level::FAILURE_TIMEOUTS && table.requires_majority()
+    table.requires_majority()
 }
 
 /// Derives [`Peers::shortest_timeout`](crate::peers::Peers::shortest_timeout) from a new table, or after a peer has stated its timeout.

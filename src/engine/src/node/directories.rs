@@ -1,7 +1,7 @@
 //! What nodes tell each other about their data directories.
 //!
 //! Each process has its own node id. On each new link, a node lists its *earlier processes*: the ids of the processes
-//! that used its directory before it ([`Returned`]). From protocol level 4 on, it also announces the directory's voter
+//! that used its directory before it ([`Returned`]). It also announces the directory's voter
 //! id and how far its journal reached at startup ([`Store`]). The peer compares that with the progress that it has
 //! recorded for the directory, and answers whether the directory is *stale*, which means set back to an older state
 //! (see [`marks`](crate::journal::marks)).
@@ -55,14 +55,14 @@ pub(crate) struct Directories {
 #[derive(Debug, Default)]
 pub(super) struct PeerDirectory {
     pub returned: Returned,
-    /// `None` for builds below level 4, and until the announcement has arrived.
+    /// `None` until the announcement has arrived.
     pub store: Option<Store>,
     /// Whether this node has found the directory stale.
     pub is_stale: bool,
     /// Whether the directory is stale, but other members had accepted it before this node could object. Such a directory
     /// is part of the cluster's history, and this node's own history has ended.
     pub is_accepted_fork: bool,
-    /// The earlier runs of the directory. Empty for builds below level 5.
+    /// The earlier runs of the directory.
     pub ancestry: Ancestry,
     /// Whether the run of this process is part of the directory's [`PeerAncestry`].
     is_met: bool,
@@ -178,17 +178,14 @@ impl Directories {
         }
     }
 
-    /// Whether `node` is linked and has checked the local directory for staleness. A build that has no such check
-    /// counts as having done it.
+    /// Whether `node` is linked and has checked the local directory for staleness.
     pub(super) fn is_checked_by(&self, peers: &Peers, node: NodeId) -> bool {
-        peers.linked(node)
-            && peers.builds.has_reported(node)
-            && (self.marks.has_answered(node) || peers.level(node) < Level::DURABLE)
+        peers.linked(node) && peers.builds.has_reported(node) && self.marks.has_answered(node)
     }
 
     /// Whether this node has checked the directory of `node`, or that node announces none that can be checked.
-    pub(super) fn has_checked(&self, peers: &Peers, node: NodeId) -> bool {
-        peers.level(node) < Level::DURABLE || self.of(node).is_none_or(|other| other.store.is_some())
+    pub(super) fn has_checked(&self, node: NodeId) -> bool {
+        self.of(node).is_none_or(|other| other.store.is_some())
     }
 
     /// Repeats the announcement where it may have been lost, and forgets the directories of nodes that are gone.
@@ -206,7 +203,7 @@ impl Directories {
             self.announced_us = cx.view.now.mono_us;
         }
         for node in cx.peers.linked_nodes() {
-            if is_needed || (cx.peers.level(node) >= Level::DURABLE && !self.is_checked_by(&cx.peers, node)) {
+            if is_needed || !self.is_checked_by(&cx.peers, node) {
                 self.send_announcement(&mut cx.peers, node);
                 send_build(cx, node);
             }
@@ -333,17 +330,17 @@ impl Directories {
             .filter(|(_, it)| it.incarnation.0 != 0 && !it.is_void())
     }
 
-    /// Whether the cluster's voters keep their Raft logs across restarts: this directory or that of a peer has seen
-    /// level 4.
+    /// Whether the Raft logs of the directories that belong to the stored `table` can be resumed: this directory or that of a peer has
+    /// seen level 4. The entry that raised the level is on the disks of a majority once it is committed.
     pub(super) fn is_durable(&self, view: &NodeView, peers: &Peers, table: &Table) -> bool {
         let mutation = view.config.mutation;
         let has_seen = |&(node, other): &(NodeId, &PeerDirectory)| {
             peers.cluster_of(node).unwrap_or(other.returned.incarnation) == table.incarnation
-                && other.store.is_some_and(|store| store.level >= Level::DURABLE)
+                && other.store.is_some_and(|store| store.level >= Level(4))
         };
         !mutation.is(Mutant::ContinueWithoutOne)
             && !mutation.is(Mutant::CountAddresses)
-            && (table.level >= Level::DURABLE || self.linked(peers).any(|other| has_seen(&other)))
+            && (table.level >= Level(4) || self.linked(peers).any(|other| has_seen(&other)))
     }
 
     /// Whether this node must exit because it uses a clone of the data directory of `other`.

@@ -370,8 +370,7 @@ impl Joining {
         let Joining { seeds, founded: own, asked: other, abandoned, .. } = self;
         let is_first = seeds.is_none() && own.is_none() && other.is_none() && abandoned.is_none();
         table.members.contains_key(&me)
-            && table.level >= view.config.peers.level_min
-            && recovery.accepts(table)
+            && table.level >= Level::OLDEST
             && (founded || is_first || (asked && self.abandoned != Some(table.incarnation)))
     }
 
@@ -588,7 +587,7 @@ impl Joining {
             return false;
         }
         if table.members.contains_key(&cx.view.me) {
-            return recovery.accepts(table);
+            return true;
         }
         let seen = KnownCluster {
             version: table.version,
@@ -729,16 +728,13 @@ impl Node {
         self.clock.start_cluster(&mut self.cx.view, incarnation);
         self.joining.begin_forming(&self.cx.view, incarnation, needed);
         self.controller.hold_back(needed > 1);
-        let mut table = Table::new(incarnation, settings);
-        table.apply(&[TableChange::PutMember(self.cx.process.member().clone())]);
-        table.level = self.cx.first_level();
-        if table.level >= Level::KEY_GROUPS && settings.partitions > 1 {
+        let mut table = Table { level: self.cx.first_level(), ..Table::new(incarnation, settings) };
+        table.apply(&[TableChange::Admit(self.cx.process.member().clone(), table.level)]);
+        if settings.partitions > 1 {
             table.key_groups = self.cx.process.key_groups.clone();
         }
-        if table.level >= Level::SETTINGS {
-            table.notifications = self.cx.view.config.first_notifications;
-        }
-        self.join_log(incarnation, table.level);
+        table.notifications = self.cx.view.config.first_notifications;
+        self.join_log(incarnation);
         self.cx.queues.emit(Output::Form(Box::new(table)));
     }
 
@@ -755,7 +751,7 @@ impl Node {
         let join = Message::Join { member: Box::new(cx.process.member().clone()), relayed: false };
         // A node first learns the cluster's level. If it joined and then had to stop, the cluster would be left with a dead member.
         let level: Option<Level> = joining.level_of(cluster);
-        let is_older: bool = level.is_some_and(|level| level < cx.view.config.peers.level_min);
+        let is_older: bool = level.is_some_and(|level| level < Level::OLDEST);
         let older: Option<SocketAddr> =
             members.first().filter(|_| is_older).and_then(|&node| cx.peers.get(node)?.quic);
         let is_wary: bool = joining.avoids_early_levels(&cx.view) && !recovery.is_returning() && !is_older;

@@ -22,7 +22,7 @@ impl Node {
     /// Whether a peer that supports the levels from `level_min` to `level_max` must be refused as older. A node that has yet to
     /// migrate its directory also refuses the previous release, because it would raise the level under running nodes.
     pub(crate) fn is_older(&self, level_min: Level, level_max: Level) -> bool {
-        let oldest: Level = self.cx.view.config.peers.level_min;
+        let oldest: Level = Level::OLDEST;
         let must_migrate: bool = self.recovery.stored_table().is_some_and(|table| table.level < oldest);
         level_max < oldest || (must_migrate && level_min < oldest)
     }
@@ -46,7 +46,7 @@ impl Node {
 
     /// Whether this node or a linked one has a partition table that needs no migration, in memory or in its directory.
     fn knows_current_table(&self) -> bool {
-        let (peers, oldest) = (&self.cx.peers, self.cx.view.config.peers.level_min);
+        let (peers, oldest) = (&self.cx.peers, Level::OLDEST);
         let own = self.recovery.former_table(&self.cx.view);
         let stored = self.directories.linked(peers).filter_map(|(_, other)| other.store);
         let running = peers.links().filter_map(|(node, _)| self.joining.level_of(peers.cluster_of(node)?));

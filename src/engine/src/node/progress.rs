@@ -42,7 +42,7 @@ pub struct Marks {
 /// What the journal records about this process.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 enum Journaling {
-    /// Nothing, because notes are only journaled from cluster level 4 on.
+    /// Nothing, because the directory has not been in a cluster, or is from before level 4.
     #[default]
     Off,
     /// The process is waiting for its cluster, or for a peer to check the directory.
@@ -87,7 +87,7 @@ impl Marks {
         self.unwritten.clone().into_iter().for_each(|voter| self.forget_peer_ancestry(voter));
     }
 
-    /// Records that this node is in a cluster whose level supports notes, under the id `voter`. Returns whether the
+    /// Records that this node is in a cluster, under the id `voter`. Returns whether the
     /// node's own note has to be written again.
     pub fn enter(&mut self, voter: VoterId) -> bool {
         let Some(own) = &mut self.own else { return false };

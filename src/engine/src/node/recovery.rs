@@ -1,7 +1,7 @@
 //! The state machine of a node that has started with a data directory and is not in its cluster yet.
 //!
 //! The invariant: *a node only acts on a partition table that is at least as new as every table under which a write was
-//! acknowledged.* From cluster level 4 on (a level is a set of protocol features), Raft guarantees this. Voters sync
+//! acknowledged.* Raft guarantees this. Voters sync
 //! their votes and logs, so any majority of them has every committed table, and a restart is an ordinary election. This
 //! module only decides when the node may use the Raft log in its directory:
 //!
@@ -15,6 +15,9 @@
 //!
 //! Recovery ends with the first partition table that lists this process. Partitions then continue from the replicas
 //! that nodes have brought back (`controller/recovery.rs`).
+//!
+//! That table is at least at [`Level::OLDEST`](ringdove_core::ids::Level::OLDEST). If the directory is older, the entry or the new
+//! incarnation that admits the first process [raises](ringdove_core::table::earlier::raising) the level.
 //!
 //! Raft doesn't know about takeovers, in which the survivor of a two-node cluster starts a new incarnation on its own.
 //! A cluster's only voter therefore doesn't resume its log until every member that its table lists as live has
@@ -37,7 +40,7 @@ use crate::context::NodeView;
 use crate::message::Entry;
 use crate::peers::Peers;
 use reunion::Reunion;
-use ringdove_core::ids::{Incarnation, Level, NodeId, TableVersion};
+use ringdove_core::ids::{Incarnation, NodeId, TableVersion};
 use ringdove_core::table::{Member, Table};
 use ringdove_core::time::Now;
 use roll_call::RollCall;
@@ -100,10 +103,12 @@ impl Restart {
     /// has checked their directories.
     fn is_checked(&self, cx: Surroundings<'_>, now: Now, roll: &RollCall) -> bool {
         let has_moved = cx.directories.own().is_some_and(|(own, _)| own.had_other_address);
-        let have_answered = cx.peers.linked_nodes().into_iter().all(|node| {
-            cx.directories.is_checked_by(cx.peers, node) && cx.directories.has_checked(cx.peers, node)
-        }) && (!roll.misses_live()
-            || (self.is_cluster_running(cx) && self.has_lasted(now, OTHERS_US)));
+        let have_answered = cx
+            .peers
+            .linked_nodes()
+            .into_iter()
+            .all(|node| cx.directories.is_checked_by(cx.peers, node) && cx.directories.has_checked(node))
+            && (!roll.misses_live() || (self.is_cluster_running(cx) && self.has_lasted(now, OTHERS_US)));
         (have_answered && (!has_moved || self.has_lasted(now, CLONE_WAIT_US)))
             || self.has_lasted(now, ANSWER_WAIT_US)
     }
@@ -244,14 +249,6 @@ impl Recovery {
         matches!(self.restart, Some(Restart { phase: Phase::Entering { .. }, .. }))
     }
 
-    /// Whether the node may enter its cluster with this table. A process that has voted under the directory's voter id
-    /// keeps that id, which a table below level 4 can't record.
-    pub(crate) fn accepts(&self, table: &Table) -> bool {
-        let Some(restart) = &self.restart else { return true };
-        let has_voted = matches!(restart.phase, Phase::Voting | Phase::Entering { .. });
-        !has_voted || table.level >= Level::DURABLE || table.incarnation != restart.stored.table.incarnation
-    }
-
     /// Records whether all addresses of the seeds have answered.
     pub(crate) fn seeds_answered(&mut self, have_all: bool) {
         if let Some(restart) = &mut self.restart {
@@ -364,9 +361,7 @@ impl Node {
             Phase::Checking => restart.is_checked(cx, now, &roll).then_some(Phase::Waiting),
             Phase::Waiting if restart.may_resume_log(cx, now, &roll) => {
                 tracing::info!(voter = %self.voting.voter(), "resuming the Raft log of the data directory");
-                self.join_log(restart.stored.table.incarnation, Level::DURABLE);
-                // Announce level 4, which makes a leader that is still at level 3 raise the level.
-                self.update_directory(|_, store| store.level = store.level.max(Level::DURABLE));
+                self.join_log(restart.stored.table.incarnation);
                 Some(Phase::Voting)
             }
             Phase::Voting
@@ -423,7 +418,7 @@ impl Node {
             (store.voter, store.former, store.is_sole_voter) = (voter, store.former.or(Some(former)), false);
         });
         if self.recovery.discard_log(is_stale) {
-            self.join_log(Incarnation(0), Level::DURABLE);
+            self.join_log(Incarnation(0));
         }
     }
 

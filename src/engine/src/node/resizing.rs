@@ -118,11 +118,7 @@ impl Node {
         resize: Resize,
         reply: &mut ReplyWriter<'_>,
     ) -> bool {
-        let Context { view, peers, .. } = &self.cx;
-        let is_outdated = |leader: NodeId| {
-            leader != view.me && peers.linked(leader) && peers.level(leader) < Level::CAPACITY_CHECKS
-        };
-        let has_outdated_leader: bool = peers.leader.is_some_and(is_outdated);
+        let view: &NodeView = &self.cx.view;
         let is_owner: bool = view.table.members.get(&view.me).is_some_and(|member| member.weight > 0);
         let question: Option<CapacityQuestion> = match resize {
             Resize::PlanLeave if has_successor(&self.cx) => Some(CapacityQuestion::DryRun),
@@ -136,15 +132,6 @@ impl Node {
         };
         match question {
             None => self.resize_now(resize, reply),
-            Some(CapacityQuestion::DryRun) if has_outdated_leader => {
-                reply.error("ERR A dry run needs a leader that runs ringdove 0.4.0 or later")
-            }
-            Some(_) if has_outdated_leader => {
-                tracing::warn!(
-                    "the leader runs an earlier release, so this change begins without a check of the members' memory"
-                );
-                self.resize_now(resize, reply);
-            }
             Some(_) if self.capacity_checks.pending.len() >= CHECKS_MAX => reply.error(NO_ANSWER),
             Some(question) => {
                 self.capacity_checks.add(&self.cx, question, request_id, DELAY_US);

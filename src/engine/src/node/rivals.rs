@@ -326,12 +326,12 @@ impl Node {
     pub(crate) fn start_afresh(&mut self, rival: SocketAddr) {
         self.joining.claims.await_rival(self.cx.view.now.mono_us, rival);
         if self.recovery.abandon() {
-            self.join_log(Incarnation(0), Level::FIRST);
+            self.join_log(Incarnation(0));
         }
         self.rivals = Rivals::default();
         self.update_directory(|own, store| {
             (own.incarnation, own.version, own.promised) = (Incarnation(0), TableVersion(0), Incarnation(0));
-            (store.level, store.is_sole_voter, store.entry) = (Level::FIRST, false, Entry::Waiting);
+            (store.level, store.is_sole_voter, store.entry) = (Level::default(), false, Entry::Waiting);
         });
         // These requests name the partitions of the abandoned cluster.
         self.refuse_pending_requests();

@@ -98,15 +98,13 @@ impl ControllerRequests {
         ClusterSettings { replicas, min_copies, survival, ..settings }
     }
 
-    /// Requests new replica counts. Returns false if the cluster is below protocol level 3, or there is no leader with
-    /// a majority.
+    /// Requests new replica counts. Returns false unless `can_commit`.
     pub(crate) fn set_replicas(&mut self, cx: &mut Context, replicas: CopyCounts, can_commit: bool) -> bool {
-        let can = cx.view.table.level >= Level::SETTINGS && can_commit;
-        if can && replicas != self.settings(&cx.view).copies() {
+        if can_commit && replicas != self.settings(&cx.view).copies() {
             self.pending_replicas = Some(replicas);
             cx.queues.report(Report::SetReplicas(replicas));
         }
-        can
+        can_commit
     }
 
     /// Asks for two databases to be swapped, one pair at a time. Returns the request's sequence number.
@@ -179,15 +177,14 @@ impl ControllerRequests {
         can
     }
 
-    /// Requests new classes of keyspace notifications. Returns false if the level is too low, or unless `can_commit`.
+    /// Requests new classes of keyspace notifications. Returns false unless `can_commit`.
     pub(crate) fn set_notifications(&mut self, cx: &mut Context, classes: Classes, can_commit: bool) -> bool {
-        let can = cx.view.table.level >= Level::SETTINGS && can_commit;
-        if can && (classes != self.notifications(&cx.view) || !self.setting_requests.is_empty()) {
+        if can_commit && (classes != self.notifications(&cx.view) || !self.setting_requests.is_empty()) {
             self.pending_notifications = Some(classes);
             self.setting_requests.end += 1;
             cx.queues.report(Report::Notify(classes));
         }
-        can
+        can_commit
     }
 
     /// Sends the pending requests again if that is due. `departure`, a request to leave or to stay, is sent first.

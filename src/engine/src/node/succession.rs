@@ -43,22 +43,21 @@ pub(crate) struct Rules {
     pub ever_three: bool,
     /// Whether the cluster has a single voter, which normally means at most two nodes.
     pub is_small: bool,
-    /// Whether voters resume their Raft logs after a restart.
+    /// Whether voters resume their Raft logs after a restart. Only the directories of early releases rule that out.
     pub is_durable: bool,
-    /// Whether a member runs version 0.1.0, which would drop its replicas in a reunion.
-    pub has_first_release: bool,
 }
 
 impl Rules {
-    /// The rules for the cluster of `table`, none of whose members runs version 0.1.0.
+    /// The rules for the cluster of `table`.
     pub(crate) fn of(table: &Table, is_durable: bool) -> Rules {
         let nodes: BTreeSet<VoterId> = table.members.keys().map(|&node| table.voter_of(node)).collect();
-        let is_small = match table.level >= Level::DURABLE {
+        let is_small = match table.level >= Level(4) {
+            // A stored table of an earlier level knows neither the directories nor the voters.
             true => nodes.len() <= 2 || table.stores.voters.len() == 1,
             false => !table.ever_three,
         };
         let (survival, ever_three) = (table.settings.survival, table.ever_three);
-        Rules { survival, ever_three, is_small, is_durable, has_first_release: false }
+        Rules { survival, ever_three, is_small, is_durable }
     }
 }
 
@@ -251,21 +250,18 @@ pub(crate) fn decide(situation: &Situation) -> Decision {
             .candidate(|_| true)
             .map_or(Decision::Operator(Remedy::CopiedDirectory), Decision::Defer);
     }
-    // This node's table says nothing about a later incarnation. Below level 4, a running member fetches that table.
-    if let Some(later) = situation.candidate(|candidate| candidate.table == Age::LaterIncarnation)
-        && (!is_running || rules.is_durable)
-    {
+    // This node's table says nothing about a later incarnation.
+    if let Some(later) = situation.candidate(|candidate| candidate.table == Age::LaterIncarnation) {
         return Decision::Defer(later);
     }
     if situation.can_elect() {
         return Decision::Raft;
     }
     let plan = situation.plan();
-    // From level 4 on, a returned node passes on no table, because that table may contain uncommitted entries.
-    let offers_table = |candidate: &Candidate| candidate.is_running || plan == Ok(Plan::Reunite);
+    // A returned node passes on no table, because that table may contain uncommitted entries.
     if is_running
         && let Some(newer) =
-            situation.candidate(|candidate| candidate.table > Age::Same && offers_table(candidate))
+            situation.candidate(|candidate| candidate.table > Age::Same && candidate.is_running)
     {
         return Decision::Fetch(newer);
     }
@@ -452,7 +448,7 @@ impl Situation {
 
     /// How the cluster can continue if its Raft log cannot.
     fn plan(&self) -> Result<Plan, Remedy> {
-        let Rules { survival, is_small, is_durable, has_first_release, .. } = self.rules;
+        let Rules { survival, is_small, is_durable, .. } = self.rules;
         let (running, has_returned) = match self.role {
             Role::Returning(_) => (None, true),
             Role::Running(running) => {
@@ -463,14 +459,12 @@ impl Situation {
         // A majority of members that have since ended could have admitted other members, and continued with those.
         let ended = self.live().filter(|other| other.presence == Presence::Ended).count();
         let are_few = is_small || ended <= self.others.iter().filter(|other| other.is_present()).count();
-        let lacks_table = is_durable
-            && running.is_some()
-            && self.candidates.iter().any(|candidate| candidate.table > Age::Same);
+        let lacks_table =
+            running.is_some() && self.candidates.iter().any(|candidate| candidate.table > Age::Same);
         if has_returned
             && self.is_accounted_for()
             && (!is_durable || self.may_have_lost_voter())
             && (are_few || is_current)
-            && !has_first_release
             && !lacks_table
         {
             return Ok(Plan::Reunite);

@@ -9,7 +9,7 @@ use super::{Context, Node, Output};
 use crate::membership::GossipId;
 use crate::message::{Message, TableStep};
 use crate::waiting::WaitReason;
-use ringdove_core::ids::{Epoch, Incarnation, NodeId, TableVersion};
+use ringdove_core::ids::{Epoch, Incarnation, Level, NodeId, TableVersion};
 use ringdove_core::table::{Assignment, MemberStatus, Table};
 use std::sync::Arc;
 
@@ -159,8 +159,8 @@ impl Node {
     /// Returns the table to send to a peer that is at `incarnation` and `version`, if the peer needs one.
     ///
     /// A peer in another cluster may get the table too, and abandon its cluster. If both clusters are new enough to be
-    /// abandoned, the one with the lower incarnation is abandoned. Tables are only sent by members, and by nodes that
-    /// have restarted with a member's data directory.
+    /// abandoned, the one with the lower incarnation is abandoned. Only members send tables, because a stored table may contain
+    /// uncommitted entries.
     pub(crate) fn newer_table_than(
         &self,
         incarnation: Incarnation,
@@ -170,15 +170,7 @@ impl Node {
         let greater = (mine.incarnation, mine.version) > (incarnation, version);
         let other = incarnation.0 != 0 && self.cx.is_foreign(incarnation);
         let is_needed = greater || (other && !self.joining.is_provisional(&self.cx.view));
-        if mine.members.contains_key(&self.cx.view.me) && is_needed {
-            return Some(mine.clone());
-        }
-        // From level 4 on, a stored table may contain uncommitted entries, and only Raft distributes tables.
-        self.recovery.stored_table().cloned().filter(|stored| {
-            stored.incarnation.same_lineage(incarnation)
-                && (stored.incarnation, stored.version) > (incarnation, version)
-                && !self.directories.is_durable(&self.cx.view, &self.cx.peers, stored)
-        })
+        (mine.members.contains_key(&self.cx.view.me) && is_needed).then(|| mine.clone())
     }
 
     /// Sends a newer table to a peer that has asked for one, unless the previous answer may still be on its way.
@@ -197,9 +189,6 @@ impl Node {
     pub(crate) fn screen_table(&mut self, from: NodeId, table: &Table) -> Option<bool> {
         let is_foreign = self.cx.is_foreign(table.incarnation) && !self.is_survived_by(table);
         let Node { cx, joining, recovery, .. } = self;
-        if joining.is_provisional(&cx.view) {
-            joining.claims.record_table(&cx.peers, from, table);
-        }
         let may_switch = || joining.may_switch_to(cx, recovery, from, table.incarnation);
         if table.incarnation.0 == 0 || (is_foreign && !may_switch()) {
             self.cx.stats.refused.incarnation += 1;
@@ -225,7 +214,7 @@ impl Node {
             || (!self.departure.is_requested()
                 && self.joining.accept_first_table(&mut self.cx, &mut self.addresses, &self.recovery, table));
         is_acceptable
-            && table.level >= self.cx.view.config.peers.level_min
+            && table.level >= Level::OLDEST
             && (self.cx.is_foreign(table.incarnation) || table.supersedes(&self.cx.view.table))
     }
 
@@ -281,7 +270,7 @@ impl Node {
     /// Makes `table` the node's current table, after all lanes have installed it. Returns whether the set of live
     /// members has changed.
     pub(crate) fn activate_table(&mut self, before: &Table, table: Arc<Table>) -> bool {
-        debug_assert!(table.incarnation.0 == 0 || table.level >= self.cx.view.config.peers.level_min);
+        debug_assert!(table.level >= Level::OLDEST, "no partition runs under an earlier table");
         self.cx.peers.table_version = table.version;
         self.cx.peers.unseal(|id| table.assignment(id).map_or(Epoch(0), |assignment| assignment.epoch));
         self.cx.view.set_table(table.clone());
@@ -328,8 +317,6 @@ impl Node {
         }
         self.cx.queues.emit(Output::TableChanged);
         self.directories.marks.retain_notes(|voter| table.member_of(voter).is_some());
-        // Announce the cluster's protocol level, from which restarted nodes learn whether voters resume their Raft
-        // logs.
         self.update_directory(|_, store| store.level = table.level);
         let now = self.cx.view.now;
         self.controller.table_installed(now, &table);
@@ -369,7 +356,7 @@ impl Node {
             former.0 != 0 && (begins || self.is_survived_by(table) || self.relies_on_local_replicas(table));
         if former.0 != 0 {
             // This node has no part in the Raft log of the previous incarnation any more.
-            self.join_log(table.incarnation, table.level);
+            self.join_log(table.incarnation);
         }
         self.voting.step_down(&mut self.controller);
         self.joining.record_entry(self.cx.view.now);

@@ -249,11 +249,7 @@ impl Node {
             is_behind: (self.quorum.was_paused() || others.iter().any(has_missed_table))
                 && !cx.view.config.mutation.is(Mutant::TakeOverAfterPause),
         };
-        let is_first_release = |&node: &NodeId| cx.peers.linked(node) && cx.peers.level(node) == Level::FIRST;
-        let rules = Rules {
-            has_first_release: table.members.keys().any(is_first_release),
-            ..Rules::of(table, directories.is_durable(&cx.view, &cx.peers, table))
-        };
+        let rules = Rules::of(table, true);
         let (role, voters) = (Role::Running(running), self.voting.known_voters(&self.cx));
         Situation { me, is_live: table.is_live(me), role, rules, voters, others, candidates }
     }

@@ -72,7 +72,7 @@ impl Context {
     /// The initial level of a new cluster of this node and its linked peers.
     pub(crate) fn first_level(&self) -> Level {
         if self.view.config.holds_level {
-            return self.view.config.peers.level_min;
+            return Level::OLDEST;
         }
         let linked = self.peers.links();
         linked.map(|(node, _)| self.peers.level(node)).min().unwrap_or(self.view.config.peers.level_max)
@@ -101,17 +101,6 @@ impl Node {
     pub(crate) fn tick_level(&mut self, now: Now) {
         let table = &self.cx.view.table;
         let next = table.level.next();
-        let is_too_old =
-            |&node: &NodeId| self.cx.peers.builds.get(node).is_some_and(|it| it.level_max < Level::DURABLE);
-        // A restarted node resumes its Raft log if that log has an earlier leader's entry for level 4. If a node has
-        // done so, raise the level without delay.
-        let is_overdue = self.voting.is_leader()
-            && table.level < Level::DURABLE
-            && self.directories.is_durable(&self.cx.view, &self.cx.peers, table)
-            && !table.members.keys().any(is_too_old);
-        if is_overdue {
-            return self.controller.raise_level(Some((next, table.members.keys().copied().collect())));
-        }
         let is_ready = self.voting.is_leader()
             && table.incarnation.0 != 0
             && next <= self.cx.view.config.peers.level_max

@@ -9,7 +9,7 @@ use crate::context::NodeView;
 use crate::controller;
 use crate::controller::Controller;
 use crate::peers::Peers;
-use ringdove_core::ids::{Incarnation, Level, NodeId, TableVersion, VoterId};
+use ringdove_core::ids::{Incarnation, NodeId, TableVersion, VoterId};
 use ringdove_core::mutants::Mutant;
 use ringdove_core::quorum::{Leadership, Voters};
 use ringdove_core::small_map::SmallMap;
@@ -201,7 +201,7 @@ impl Voting {
     }
 }
 
-/// The members that the partition table names as voters. Below level 4, it names none.
+/// The members that the partition table names as voters.
 pub(super) fn recorded_voters(view: &NodeView) -> Voters {
     Voters::joint([view.table.stores.voters.clone()]).map(|voter| member_of_voter(view, voter))
 }
@@ -211,12 +211,8 @@ fn member_of_voter(view: &NodeView, voter: VoterId) -> NodeId {
 }
 
 impl Node {
-    /// Joins the Raft group of `incarnation`, whose protocol level is `level`, and leaves any other group. Below level
-    /// 4, the node uses its node id as its voter id, because the other members know no other id for it.
-    pub(super) fn join_log(&mut self, incarnation: Incarnation, level: Level) {
-        if level < Level::DURABLE && incarnation.0 != 0 {
-            self.voting.set_voter(self.cx.view.me.as_voter());
-        }
+    /// Joins the Raft group of `incarnation`, and leaves any other group.
+    pub(super) fn join_log(&mut self, incarnation: Incarnation) {
         let voter = self.voting.voter();
         self.update_directory(|_, store| store.voter = voter);
         self.cx.queues.emit(Output::JoinLog(voter, incarnation));
@@ -303,8 +299,7 @@ impl Node {
             let answers = peers.linked(node) && peers.answered_us(node) >= lately_us;
             // A member with a data directory may only become a voter once the table records that directory's voter id.
             let announced = self.directories.of(node).and_then(|other| other.store);
-            let is_recorded = table.level < Level::DURABLE
-                || announced.is_none_or(|store| table.stores.of.get(&node) == Some(&store.voter));
+            let is_recorded = announced.is_none_or(|store| table.stores.of.get(&node) == Some(&store.voter));
             if node == me { stays } else { self.membership.is_alive(node) && answers && is_recorded }
         };
         let absent = current.iter().filter(|&&node| !alive(node) || !table.is_live(node));
@@ -312,8 +307,7 @@ impl Node {
         let expected = |node: NodeId| {
             node != me
                 && !self.cx.view.config.mutation.is(Mutant::ContinueWithoutOne)
-                && (table.has_store(node)
-                    || table.level >= Level::DURABLE && self.directories.may_return(&self.cx.peers, node))
+                && (table.has_store(node) || self.directories.may_return(&self.cx.peers, node))
                 && table.members.get(&node).is_some_and(|member| member.status != MemberStatus::Leaving)
                 && self.voting.may_be_restarting(now_us, table.voter_of(node))
                 && !self.controller.is_lost(now, node)

@@ -24,9 +24,7 @@ pub struct Builds(SmallMap<NodeId, Build>);
 impl Builds {
     /// Records a new link to `node`, whose build supports levels up to `level_max`.
     pub fn met(&mut self, node: NodeId, level_max: Level) {
-        // Only release 0.1.0 is limited to the first protocol level, and that release doesn't report its version.
-        let version = if level_max == Level::FIRST { "0.1.0" } else { "" };
-        self.0.insert(node, Build { version: version.to_owned(), level_max, holds_level: None });
+        self.0.insert(node, Build { version: String::new(), level_max, holds_level: None });
     }
 
     /// Records the version that `node` has reported, and whether that node keeps the cluster's level from being
@@ -45,15 +43,14 @@ impl Builds {
         self.0.get(&node)
     }
 
-    /// Whether `node` has reported its build on the current link, or runs a build that sends no such report.
+    /// Whether `node` has reported its build on the current link.
     pub fn has_reported(&self, node: NodeId) -> bool {
-        let is_silent = |build: &Build| build.level_max == Level::FIRST || build.holds_level.is_some();
-        self.0.get(&node).is_some_and(is_silent)
+        self.0.get(&node).is_some_and(|build| build.holds_level.is_some())
     }
 
     /// The newest level that `node` supports, as far as is known.
     pub fn level(&self, node: NodeId) -> Level {
-        self.0.get(&node).map_or(Level::FIRST, |build| build.level_max)
+        self.0.get(&node).map_or(Level::OLDEST, |build| build.level_max)
     }
 
     /// Removes the nodes for which `keep` returns false.

@@ -13,7 +13,7 @@
 
 use super::Peers;
 use crate::message::{GrantMessage, Message};
-use ringdove_core::ids::{Level, NodeId, PartitionId, TableVersion};
+use ringdove_core::ids::{NodeId, PartitionId, TableVersion};
 use std::sync::Arc;
 
 /// A grant is renewed this many times during its length.
@@ -108,8 +108,8 @@ impl Grants {
 impl Peers {
     /// Asks `node` for a grant, unless the last request is recent, and the grant covers the writes before `needed_us`.
     pub(crate) fn request_grant(&mut self, node: NodeId, now_us: u64, needed_us: u64) {
-        let (table_version, is_known) = (self.table_version, self.level(node) >= Level::REPLICA_READS);
-        let Some(peer) = self.peers.get_mut(&node).filter(|peer| is_known && peer.linked) else { return };
+        let table_version: TableVersion = self.table_version;
+        let Some(peer) = self.peers.get_mut(&node).filter(|peer| peer.linked) else { return };
         let (version, requested_us) = peer.grants.requested;
         let held: &Grant = &peer.grants.held;
         let suffices: bool = held.table_version == table_version
@@ -127,12 +127,11 @@ impl Peers {
         let Some(grant_us) = self.peers.get(&node).map(|peer| peer.timeout.grant_us()) else { return };
         let table_version: TableVersion = self.table_version;
         let grant: GrantMessage = match longest_us(&lags) {
-            1.. if self.level(node) >= Level::PARTIAL_GRANTS => {
+            0 => GrantMessage::Grant { echo_us, table_version, lag_us: 0 },
+            _ => {
                 ringdove_core::sort::by_key(&mut lags, |&(id, _)| id);
                 GrantMessage::Partial { echo_us, table_version, lags }
             }
-            lag_us if lag_us < grant_us => GrantMessage::Grant { echo_us, table_version, lag_us },
-            _ => return,
         };
         let Some(peer) = self.peers.get_mut(&node) else { return };
         peer.grants.given_until_us = now_us + grant_us;

@@ -201,18 +201,17 @@ impl Peers {
     pub fn write_next_heartbeat(&mut self, now_us: u64) -> Option<NodeId> {
         let node: NodeId = self.due.pop()?;
         let head = Batch { load: Some(Box::new(self.load)), ..self.batch_head(now_us) };
-        let level = self.level(node);
         let Some(peer) = self.peers.get_mut(&node) else { return Some(node) };
         if !std::mem::take(&mut peer.heartbeats.is_due) {
             return Some(node);
         }
         peer.enlist(node, &mut self.pending);
-        if let Some(ceiling) = self.news.ceiling.map(Message::Ceiling).filter(|it| level >= it.since()) {
-            message::append(&ceiling, peer.prompt());
+        if let Some(ceiling) = self.news.ceiling.map(Message::Ceiling) {
+            message::append(&ceiling, &mut peer.control);
         }
-        message::append(&Message::Batch(head), peer.prompt());
-        if self.is_changing_voters && level >= Message::VotersChanging.since() {
-            message::append(&Message::VotersChanging, peer.prompt());
+        message::append(&Message::Batch(head), &mut peer.control);
+        if self.is_changing_voters {
+            message::append(&Message::VotersChanging, &mut peer.control);
         }
         peer.answers.expect(now_us);
         let heartbeats: &mut Heartbeats = &mut peer.heartbeats;

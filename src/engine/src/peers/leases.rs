@@ -75,7 +75,7 @@ impl Peers {
         let ack = Ack { number: batch.number, echo_us: batch.sent_us, granted, table_version, refused };
         if peer.linked {
             let is_probe: bool = batch.number != 0 && !has_records;
-            message::append(&Message::Ack(ack), if is_probe { &mut peer.urgent } else { peer.prompt() });
+            message::append(&Message::Ack(ack), if is_probe { &mut peer.urgent } else { &mut peer.control });
             peer.enlist(node, &mut self.pending);
         }
         if batch.number == 0 {

@@ -79,7 +79,7 @@ impl Peers {
 mod tests {
     use super::*;
     use ringdove_core::catalog::{CatalogChange, CatalogRequest, Script};
-    use ringdove_core::ids::{Incarnation, Level};
+    use ringdove_core::ids::Incarnation;
     use ringdove_core::script::ScriptHash;
     use ringdove_core::table::{ClusterSettings, Member, Survival, Table, TableChange};
 
@@ -87,14 +87,12 @@ mod tests {
     fn a_large_table_avoids_the_control_stream_and_is_repeated_ever_more_slowly() {
         let settings =
             ClusterSettings { partitions: 1, replicas: 1, min_copies: 1, survival: Survival::Auto };
-        let (node, mut table) =
-            (NodeId(1), Table { level: Level::SCRIPTS, ..Table::new(Incarnation(1), settings) });
+        let (node, mut table) = (NodeId(1), Table::new(Incarnation(1), settings));
         table.members.insert(node, Member::up(node, "a".into(), ([127, 0, 0, 1], 1).into()));
         let script = Script { hash: ScriptHash([0; 20]), body: vec![0; 799_000].into() };
         let request = CatalogRequest { number: 1, changes: vec![CatalogChange::LoadScript(script)] };
         table.apply(&[TableChange::Catalog(node, request)]);
         let (message, mut peers) = (Message::Table(Box::new(table)), Peers::new(Default::default()));
-        peers.builds.met(node, Level::SCRIPTS);
         peers.link_up(node, 0);
         let is_sent = |tenths: &u64| {
             peers.send_table(node, tenths * 100_000, &message);

@@ -501,10 +501,10 @@ impl ReplayState {
         if table.level < Level::DEFAULT_MEMORY_LIMIT {
             self.limit = LimitNote::Undecided;
         }
-        if self.table.is_some() && !self.journals_commits && table.level >= Level::JOURNALED_COMMITS {
+        if self.table.is_some() && !self.journals_commits && table.level >= Level(5) {
             self.partitions.iter_mut().for_each(Restored::commit_all);
         }
-        self.journals_commits = table.level >= Level::JOURNALED_COMMITS;
+        self.journals_commits = table.level >= Level(5);
         self.used_by(node);
         self.writer = node;
         // A new table shows that the node has rejoined the cluster since the directory was copied.
@@ -528,8 +528,7 @@ impl ReplayState {
                 *is_whole = is_in_sync && had_replica && assignment.epoch == assignment.origin;
             }
         }
-        let is_next: bool =
-            self.table.replace(table).is_some_and(|before| before.level >= Level::RETAINED_COPIES);
+        let is_next: bool = self.table.replace(table).is_some_and(|before| before.level >= Level(5));
         self.take_assignments(lanes, is_next);
         let is_member =
             |process: &NodeId| self.table.as_ref().is_some_and(|table| table.members.contains_key(process));

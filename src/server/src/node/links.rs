@@ -53,7 +53,7 @@ fn is_stop_notice(reason: &DownReason) -> bool {
 impl Links for NodeLinks {
     fn link_up(&self, peer: NodeId, hello: &Hello, _addr: SocketAddr) {
         self.core.with(|engine, now| {
-            engine.greeted(now, peer, Level(hello.protocol_max), hello.incarnation, hello.wall_ms);
+            engine.greeted(peer, Level(hello.protocol_max));
             engine.link_up(now, peer, hello.quic, hello.incarnation);
         });
     }

@@ -572,12 +572,8 @@ impl NodeCore {
             Output::Form(table) => self.order(LogOrder::Form(table)),
             Output::JoinLog(voter, incarnation) => self.order(LogOrder::Join(voter, incarnation)),
             Output::TableChanged => {
-                let (table, settled) = self.inspect(|engine, now| {
-                    if engine.has_cluster_time() {
-                        self.0.clock.set_cluster_time(now);
-                    }
-                    (engine.table().clone(), engine.settled_incarnation())
-                });
+                let (table, settled) =
+                    self.inspect(|engine, _| (engine.table().clone(), engine.settled_incarnation()));
                 mesh.set_incarnation(settled);
                 mesh.end_outdated();
                 let mut offline = self.0.offline.lock();

@@ -160,8 +160,8 @@ fn log_joined(core: &NodeCore, config: &NodeConfig) {
         tracing::warn!(
             cluster = %groups,
             this_node = %config.key_groups,
-            "this node's key groups have no effect: a cluster keeps those with which it has formed, and has none if it formed below \
-             level 6. To change the groups, move the data to a new cluster"
+            "this node's key groups have no effect: a cluster keeps those with which it has formed. \
+             To change the groups, move the data to a new cluster"
         );
     }
     if settings != config.cluster {

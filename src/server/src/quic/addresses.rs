@@ -14,7 +14,7 @@ use std::net::SocketAddr;
 use std::rc::Rc;
 use std::time::Duration;
 
-/// A request that a node answers at once. Nodes below level 4 refuse it, which is an answer too.
+/// A request that a node answers at once.
 pub const PROBE: &[u8] = &[0x85, 3];
 /// The beginning of the reason for a refusal.
 pub(super) const ADDRESS_TAKEN: &str = "two nodes advertise";

@@ -8,7 +8,7 @@ use super::link::{self, Link};
 use super::mesh::Shared;
 use ringdove_client::quic::handshake::{self, CloseCode, DownReason};
 use ringdove_client::quic::hello::Hello;
-use ringdove_core::ids::{Level, NodeId};
+use ringdove_core::ids::NodeId;
 use ringdove_core::mutants::Mutation;
 use ringdove_engine::peers::connections::{Choice, Connection};
 use std::rc::Rc;
@@ -46,11 +46,10 @@ impl Shared {
                 .into_iter()
                 .for_each(|why| self.bring_down(&current, why.into()));
         }
-        let is_by_name: bool = hello.expects.is_some() && Level(hello.protocol_max) >= Level::RESTING_LINKS;
+        let is_by_name: bool = hello.expects.is_some();
         let facts = Connection {
             dialler: if accepted_us.is_some() { peer } else { self.config.node },
-            // Nodes of the first release send no serial number, and rank connections by the order in which the handshakes finish.
-            serial: if serial == 0 { self.next_serial() } else { serial },
+            serial,
             up_us: self.now_us(),
             unlinked_us: accepted_us.filter(|_| is_by_name),
         };

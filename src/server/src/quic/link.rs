@@ -9,7 +9,6 @@ use quinn::{Connection, RecvStream, SendStream, WriteError};
 use ringdove_client::quic::handshake::{self, CloseCode, DownReason};
 use ringdove_client::quic::hello::Hello;
 use ringdove_core::frame::{Class, FRAME_PREFIX_BYTES, FrameDecoder, RECEIVING_REPORT_US, encode_frames};
-use ringdove_core::ids::Level;
 use ringdove_engine::peers::{LinkSample, connections};
 use std::array;
 use std::cell::{Cell, RefCell};
@@ -184,9 +183,7 @@ async fn write_frames(link: &Link, class: Class) -> Result<(), WriteError> {
         }
         if stream.is_none() {
             let mut opened = link.connection.open_uni().await?;
-            // The heartbeats to an earlier build are in the hot class, which therefore has to precede snapshots.
-            let yields: bool = class == Class::Bulk && Level(link.hello.protocol_max) < Level::SHARED_LINKS;
-            let _already_closed = opened.set_priority(class.priority() - i32::from(yields));
+            let _already_closed = opened.set_priority(class.priority());
             opened.write_all(&[class.tag()]).await?;
             stream = Some(opened);
         }

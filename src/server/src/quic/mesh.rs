@@ -581,7 +581,7 @@ impl Mesh {
 fn both_sides(trust: &Trust) -> Result<(quinn::ServerConfig, quinn::ClientConfig), TlsError> {
     let dial = transport::client_config(trust.client_config(Role::Node)?, TIMEOUTS)?;
     // QUIC uses the shorter idle timeout of the two sides. The accepting side has a long one, so that the dialling
-    // side decides, which may be a client or an earlier build. Only that side sends keep-alives.
+    // side decides, which may be a client. Only that side sends keep-alives.
     let accepted = Timeouts { idle_timeout: SILENCE_MAX, keep_alive: SILENCE_MAX };
     Ok((transport::server_config(trust, accepted)?, dial))
 }
@@ -622,7 +622,7 @@ impl Shared {
             quic: self.advertise,
             name: self.config.name.clone(),
             expects,
-            wall_ms: self.config.clock.cluster_time_ms(),
+            wall_ms: 0,
         };
         Introduction { cluster: self.config.cluster.clone(), ..Introduction::of(hello) }
     }
@@ -693,7 +693,7 @@ impl Shared {
         addr: SocketAddr,
         expects: Option<NodeId>,
     ) -> Result<NodeId, DialError> {
-        let mut config: quinn::ClientConfig = self.dial_config.borrow().clone();
+        let config: quinn::ClientConfig = self.dial_config.borrow().clone();
         let opened = self.open(config.clone(), addr, expects).await;
         self.mismatches.note(addr, expects, opened.as_ref().err(), self.now_us());
         if matches!(opened, Err(DialError::NoAnswer)) {
@@ -701,23 +701,13 @@ impl Shared {
         }
         let (mut connection, mut hello, mut serial) = opened?;
         self.paths.note_wide(addr);
-        let (peer, has_resting_links) = (hello.node, Level(hello.protocol_max) >= Level::RESTING_LINKS);
+        let peer: NodeId = hello.node;
         let was_linked: bool =
             self.maintained.borrow().get(&peer).is_some_and(|maintained| maintained.was_linked());
-        if has_resting_links && expects.is_none() && was_linked && self.current(peer).is_none() {
+        if expects.is_none() && was_linked && self.current(peer).is_none() {
             // Only a dial that names the peer tells it that the earlier link has ended.
             handshake::close(&connection, CloseCode::Duplicate, "dialling again by name");
-            (connection, hello, serial) = self.open(config.clone(), hello.quic, Some(peer)).await?;
-        }
-        if !has_resting_links {
-            // An earlier build notices a dead link only by the idle timeout, which the dialling side has to choose in advance.
-            let idle_timeout: Duration = self.config.silence_max;
-            config.transport_config(transport::transport_config(Timeouts {
-                idle_timeout,
-                keep_alive: idle_timeout / 5,
-            }));
-            handshake::close(&connection, CloseCode::Duplicate, "dialling again with a shorter idle timeout");
-            (connection, hello, serial) = self.open(config, addr, expects).await?;
+            (connection, hello, serial) = self.open(config, hello.quic, Some(peer)).await?;
         }
         let peer: NodeId = hello.node;
         self.bring_up(connection, hello, None, serial).unwrap_or_else(|loser| self.reject(loser));

@@ -19,14 +19,8 @@
 //! entries before it answers, and keeps its [`VoterId`](ringdove_core::ids::VoterId) across restarts. A node without a
 //! data directory gets a new id at every start.
 //!
-//! A voter id is the node id of the first process that used the data directory. Levels 2 and 3 identify voters by
-//! process, so the upgrade to level 4 changes no Raft state. The id in the journal's checksums cannot serve as the
-//! voter id, because an outdated directory needs a new identity.
-//!
-//! Nodes resume their logs only from level 4 on, but they write the log to disk at lower levels too. The entry that
-//! raises the level is therefore on the disks of a majority once it is committed. A node that finds this entry after a
-//! restart tells its peers, and all nodes then resume their logs. If the elected leader lacks the entry, it raises the
-//! level again.
+//! A voter id is the node id of the first process that used the data directory. The id in the journal's checksums cannot
+//! serve as the voter id, because an outdated directory needs a new identity.
 
 mod command;
 mod config;

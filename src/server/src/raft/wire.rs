@@ -47,8 +47,7 @@ impl GroupId {
 /// The sending and the receiving voter of a request.
 ///
 /// Links connect processes, not voters. If both processes use their node ids as voter ids, a request is sent unchanged.
-/// Otherwise it is prefixed with `ROUTED` and both voter ids. Below the cluster's feature level 4, voter ids always
-/// equal node ids.
+/// Otherwise it is prefixed with `ROUTED` and both voter ids.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Route {
     /// The voter that sends the request.

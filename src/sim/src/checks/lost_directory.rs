@@ -49,7 +49,7 @@ impl LostDirectory {
             let has_same_primary: bool = before.voter_of(old.primary) == table.voter_of(new.primary);
             if new.isr.len() != 1 || !has_same_primary || table.replicas_needed() < 2 {
                 self.left_by_follower.remove(&id);
-            } else if old.isr.len() > 1 && before.level >= Level::RETAINED_COPIES {
+            } else if old.isr.len() > 1 {
                 self.left_by_follower.insert(id);
             }
         }
@@ -77,9 +77,7 @@ impl LostDirectory {
         histories: &Histories,
         lost: VoterId,
     ) -> Result<bool, String> {
-        let Some(table) =
-            self.table.as_ref().filter(|table| table.level >= Level::RETAINED_COPIES && table.ever_three)
-        else {
+        let Some(table) = self.table.as_ref().filter(|table| table.ever_three) else {
             return Ok(false);
         };
         if !cluster.latest_log().is_some_and(|log| log.survives(lost)) {

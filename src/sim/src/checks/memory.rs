@@ -20,8 +20,7 @@ impl Memory {
             return Ok(());
         }
         let received: u64 = engine.stats().snapshot_bytes_received;
-        let is_excused: bool = engine.config().eviction != EvictionPolicy::NoEviction
-            || engine.table().level < Level::PLACEMENT_BY_BYTES;
+        let is_excused: bool = engine.config().eviction != EvictionPolicy::NoEviction;
         if self.0.insert(node, received).unwrap_or(0) == received
             || !cluster.cases.judge_unless(Checker::Memory, is_excused)
         {

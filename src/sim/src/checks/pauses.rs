@@ -150,7 +150,6 @@ fn is_serving(cluster: &Cluster, node: NodeId, agreed: &Table) -> bool {
     };
     cluster.runs(node)
         && (own.incarnation == agreed.incarnation || agreed.carried_by == Some(node))
-        && own.level >= Level::FORWARD_TAGS
         && [own, agreed].into_iter().all(|table| table.is_live(node) && has_majority(table))
 }
 

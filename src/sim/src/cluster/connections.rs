@@ -105,14 +105,8 @@ impl Cluster {
         let engine = self.engine(peer);
         let (quic, incarnation, level) =
             (engine.member().quic, engine.settled_incarnation(), engine.level_max());
-        // As in production, the link handshake carries the peer's time, because older builds don't answer
-        // requests for the time.
-        let wall_ms = match engine.has_cluster_time() {
-            true => engine.cluster_now(self.now_at(peer)).wall_ms,
-            false => 0,
-        };
         self.input(node, |engine, now| {
-            engine.greeted(now, peer, level, incarnation, wall_ms);
+            engine.greeted(peer, level);
             engine.link_up(now, peer, quic, incarnation);
         });
     }

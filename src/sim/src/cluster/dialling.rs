@@ -1,7 +1,7 @@
 //! How simulated nodes dial their seeds and the addresses of lost peers.
 
 use super::{Cluster, NodeSpec};
-use ringdove_core::ids::{Level, NodeId};
+use ringdove_core::ids::NodeId;
 use ringdove_engine::node::{DialResult, Seeds};
 use std::net::SocketAddr;
 
@@ -85,12 +85,9 @@ impl Cluster {
         self.input(node, |engine, now| Some(engine.seeds_answered(now, &seeds, settings)));
     }
 
-    /// Links a member with the new nodes at its seed addresses, as a driver's probes do. Earlier builds send no probes.
+    /// Links a member with the new nodes at its seed addresses, as a driver's probes do.
     pub(super) fn probe_seeds(&mut self, node: NodeId) {
         let Some(seeds) = &self.nodes[&node].seeds else { return };
-        if self.engine(node).level_max() < Level::SEED_CLAIMS {
-            return;
-        }
         let addresses: Vec<SocketAddr> =
             seeds.machines.iter().map(|&machine| self.address_of(machine)).collect();
         for other in self.live() {

@@ -18,7 +18,7 @@ impl Cluster {
         };
         let mut second = Cluster::new(self.trace, NetworkConfig::default(), config, self.settings);
         (second.now_us, second.sync_us, second.level_max) = (self.now_us, self.sync_us, self.level_max);
-        (second.proves_deaths, second.level_min) = (true, self.level_min);
+        second.proves_deaths = true;
         second.logs = self.logs.iter().map(|(&incarnation, log)| (incarnation, log.after_outage())).collect();
         second.disks = self.disks.clone();
         let is_lost = |voter: VoterId| voter == lost;

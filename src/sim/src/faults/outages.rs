@@ -128,24 +128,6 @@ impl Faults {
         if self.operator.stopping.is_empty() { wait_us } else { wait_us.min(STOP_STEP_US) }
     }
 
-    /// Ends a node in any way that loses no acknowledged write.
-    pub fn end_one(&mut self, cluster: &mut Cluster, node: NodeId) {
-        match cluster.always_syncs && cluster.random.per_million(500_000) {
-            true => self.cut_power(cluster, node),
-            false => self.kill_temporarily(cluster, node),
-        }
-    }
-
-    /// Makes the nodes that are down return within `us`, some of them at each other's addresses.
-    pub fn return_within(&mut self, cluster: &mut Cluster, us: u64) {
-        for (at_us, _) in &mut self.restarts {
-            *at_us = cluster.now().mono_us + cluster.random.below(us);
-        }
-        if cluster.random.per_million(300_000) {
-            self.swap_addresses(cluster);
-        }
-    }
-
     /// Ends everything that the operator has begun.
     pub(super) fn end_operations(&mut self, cluster: &mut Cluster) {
         self.advance_operations(cluster, u64::MAX);

@@ -104,18 +104,6 @@ fn a_full_cache_may_shrink() {
     assert!(!cluster.engine(nodes[0]).shortage_of(nodes[1]).refuses_writes);
 }
 
-#[test]
-fn a_leader_of_an_earlier_release_checks_nothing() {
-    let config = at_level(Level(5));
-    let (mut cluster, nodes) = filled(1, config, 3, 10);
-    let leaver: NodeId =
-        *nodes.iter().find(|&&node| cluster.engine(node).peers().leader != Some(node)).unwrap();
-    assert!(resize(&mut cluster, leaver, Resize::PlanLeave).contains("0.4.0 or later"));
-    assert!(resize(&mut cluster, leaver, Resize::Leave).starts_with(':'));
-    assert!(resize(&mut cluster, leaver, Resize::CancelLeave).contains("level 6"));
-    expect_members(&mut cluster, 2);
-}
-
 /// Regression: after the restart, every node waited for the learners, so no client could connect to delete keys.
 #[test]
 fn nodes_become_ready_although_a_forced_third_replica_does_not_fit() {

@@ -53,11 +53,11 @@ fn await_limits(cluster: &mut Cluster) {
 
 /// Three nodes with data directories and `count` keys, after an upgrade from level 7.
 fn upgraded(seed: u64, eviction: EvictionPolicy, count: u64) -> Cluster {
-    let mut cluster = formed(seed, Level(7), eviction, Some(SECOND_US));
+    let mut cluster = formed(seed, Level::OLDEST, eviction, Some(SECOND_US));
     assert_eq!(write(&mut cluster, "k", count), count);
     cluster.level_max = Level::NEWEST;
     restart(&mut cluster);
-    assert_eq!((cluster.level(), limits(&cluster)), (Level(7), vec![0; 3]));
+    assert_eq!((cluster.level(), limits(&cluster)), (Level::OLDEST, vec![0; 3]));
     await_limits(&mut cluster);
     assert_eq!(keys(&cluster), count, "{eviction}");
     cluster
@@ -104,7 +104,7 @@ fn an_upgraded_node_raises_its_limit_once_and_keeps_it() {
 /// The database has two replicas, and its primary refuses writes unless the third node could take it over.
 #[test]
 fn a_spare_node_raises_its_limit_for_a_database_that_it_may_take_over() {
-    let config = EngineConfig { machine_bytes: Some(MACHINE), ..at_level(Level(7)) };
+    let config = EngineConfig { machine_bytes: Some(MACHINE), ..at_level(Level::OLDEST) };
     let settings = ClusterSettings { partitions: 1, ..SETTINGS };
     let mut cluster = formed_on(1, config, settings, 3, Clock::TRUE, Some(SECOND_US));
     assert_eq!(write(&mut cluster, "k", 800), 800);
@@ -126,7 +126,7 @@ fn a_limit_never_exceeds_the_machine_and_the_reserve_gives_way_to_the_data() {
     let mut cluster = upgraded(1, EvictionPolicy::NoEviction, 2_200);
     assert_eq!((limits(&cluster), write(&mut cluster, "more", 10)), (vec![MACHINE; 3], 0));
 
-    let mut cluster = formed(1, Level(7), EvictionPolicy::VolatileLru, Some(SECOND_US));
+    let mut cluster = formed(1, Level::OLDEST, EvictionPolicy::VolatileLru, Some(SECOND_US));
     let node: NodeId = cluster.live()[0];
     for number in 0..2_200 {
         let key: String = format!("k{number}");
@@ -144,7 +144,7 @@ fn a_limit_never_exceeds_the_machine_and_the_reserve_gives_way_to_the_data() {
 /// The last node of a rolling upgrade without data directories is still receiving its replicas when the level rises.
 #[test]
 fn a_node_decides_only_once_it_has_its_replicas() {
-    let mut cluster = formed(1, Level(7), EvictionPolicy::AllKeysLru, None);
+    let mut cluster = formed(1, Level::OLDEST, EvictionPolicy::AllKeysLru, None);
     assert_eq!(write(&mut cluster, "k", 2_000), 2_000);
     (cluster.level_max, cluster.holds_level) = (Level::NEWEST, true);
     for node in cluster.live() {

@@ -415,6 +415,7 @@ fn the_disks_of_an_earlier_build_are_read() {
                 cluster.connect(nodes[0], last);
                 cluster.run(45 * SECOND_US);
             }
+            assert!(cluster.level() >= Level::OLDEST);
             audit(&mut cluster, nodes[0], 2);
         }
     }
@@ -712,7 +713,7 @@ fn leaving_received_records_out_of_the_journal_is_noticed() {
 
 #[test]
 fn a_default_directory_stays_out_of_a_cluster_of_an_earlier_level() {
-    for (level, joins) in [(Level(7), false), (Level::DEFAULT_DIRECTORIES, true)] {
+    for (level, joins) in [(Level::OLDEST, false), (Level::DEFAULT_DIRECTORIES, true)] {
         let config = EngineConfig { has_default_directory: true, ..EngineConfig::default() };
         let mut cluster = empty_cluster_with(0, 2, config);
         cluster.level_max = level;

@@ -137,23 +137,3 @@ fn an_early_select_does_not_evade_the_permissions() {
         assert_eq!(cluster.connections.is_closed(client), !is_allowed, "{default}");
     }
 }
-
-#[test]
-fn no_write_reaches_database_0_in_a_cluster_without_databases() {
-    let mut cluster = Fixture::new(empty_cluster(4, 2, Mutation::default()));
-    cluster.level_max = Level::FIRST;
-    cluster.start_on(node_spec(0));
-    cluster.settle(60 * SECOND_US);
-    cluster.run(3 * SECOND_US);
-    cluster.level_max = Level::NEWEST;
-    let node = cluster.start_on(node_spec(1));
-    let early = cluster.send(node, "SELECT 1");
-    cluster.settle(60 * SECOND_US);
-    cluster.run(3 * SECOND_US);
-    let late = cluster.send(node, "SELECT 1");
-    let refusal = "-ERR database 0 is the only one until all nodes have been upgraded";
-    for client in [early, late] {
-        let replies = exchange(&mut cluster, client, "SET a 1; MULTI; SET a 1; DISCARD; SELECT 0; EXISTS a");
-        assert_eq!(replies, ["+OK", refusal, "+OK", refusal, "+OK", "+OK", ":0"]);
-    }
-}

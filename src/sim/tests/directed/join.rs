@@ -311,15 +311,14 @@ fn a_node_that_is_sought_listens_longer_but_not_for_ever() {
 }
 
 /// Forms a cluster whose seeds are the machines 0 to 2, and writes a key that survives the loss of those machines.
-fn grown(seed: u64, count: u16, level_max: Level) -> (Cluster, Vec<NodeId>) {
+fn grown(seed: u64, count: u16) -> (Cluster, Vec<NodeId>) {
     let settings = ClusterSettings { replicas: 4, ..SETTINGS };
     let mut cluster = Cluster::new(seed, NetworkConfig::default(), EngineConfig::default(), settings);
-    (cluster.proves_deaths, cluster.level_max) = (true, level_max);
+    cluster.proves_deaths = true;
     let nodes: Vec<NodeId> =
         (0..count).map(|machine| cluster.start_seeded(node_spec(machine), seeds_at(0..3))).collect();
     expect_one(&mut cluster, 15, "formed");
     assert_eq!(call(&mut cluster, nodes[3], 1, &[b"SET", b"kept", b"1"]), b"+OK\r\n");
-    cluster.level_max = Level::NEWEST;
     (cluster, nodes)
 }
 
@@ -331,14 +330,12 @@ fn start_together(cluster: &mut Cluster, machines: Range<u16>) -> Vec<NodeId> {
         .collect()
 }
 
-/// Covers seeds that crash or leave, that return at the same or at other addresses, and survivors that lack a majority
-/// or run the previous release.
+/// Covers seeds that crash or leave, that return at the same or at other addresses, and survivors that lack a majority.
 #[test]
 fn seeds_that_restart_together_never_serve_an_empty_cluster() {
-    for seed in testing::seeds_at_least(5, 0..50) {
-        let (kind, previous) = (seed % 5, Level(Level::SEED_CLAIMS.0 - 1));
-        let (mut cluster, nodes) =
-            grown(seed, if kind == 3 { 4 } else { 5 }, if kind == 4 { previous } else { Level::NEWEST });
+    for seed in testing::seeds_at_least(4, 0..40) {
+        let kind = seed % 4;
+        let (mut cluster, nodes) = grown(seed, if kind == 3 { 4 } else { 5 });
         let (gone, survivors) = nodes.split_at(3);
         if matches!(kind, 1 | 2) {
             gone.iter().for_each(|&node| cluster.leave(node));
@@ -356,10 +353,6 @@ fn seeds_that_restart_together_never_serve_an_empty_cluster() {
                 && !cluster.engine(node).table().members.contains_key(&survivors[0])
         };
         let has_stranger = |cluster: &Cluster| again.iter().any(|&node| is_stranger(cluster, node));
-        if kind == 4 {
-            // These survivors send no probes, so the seeds only hear of them when they dial a lost peer again.
-            cluster.run(15 * SECOND_US);
-        }
         assert!(!cluster.run_until(10 * SECOND_US, has_stranger), "seed {seed}");
         if !one(&cluster) {
             // The survivors cannot know whether their replicas are current.
@@ -374,7 +367,7 @@ fn seeds_that_restart_together_never_serve_an_empty_cluster() {
 #[test]
 fn the_empty_cluster_of_seeds_that_restarted_while_cut_off_gives_way() {
     for seed in testing::seeds_at_least(2, 0..20) {
-        let (mut cluster, nodes) = grown(seed, 5, Level(Level::SEED_CLAIMS.0 - (seed % 2) as u16));
+        let (mut cluster, nodes) = grown(seed, 5);
         nodes[..3].iter().for_each(|&node| cluster.leave(node));
         assert!(cluster.run_until(60 * SECOND_US, |cluster| cluster.live().len() == 2));
         let again = start_together(&mut cluster, 0..3);

@@ -24,9 +24,8 @@ fn pair_with(config: EngineConfig, groups: KeyGroups) -> Fixture {
 }
 
 #[test]
-fn only_a_cluster_that_forms_at_level_6_has_groups_and_it_keeps_them() {
-    let mut config = EngineConfig::default();
-    let mut cluster: Fixture = pair(config);
+fn a_cluster_keeps_the_groups_with_which_it_has_formed() {
+    let mut cluster: Fixture = pair(EngineConfig::default());
     cluster.set_survival(Survival::Takeover);
     let first = cluster.agreed().unwrap().incarnation;
     let voter: NodeId = cluster.latest_log().unwrap().voters[0];
@@ -40,9 +39,6 @@ fn only_a_cluster_that_forms_at_level_6_has_groups_and_it_keeps_them() {
     assert!(
         cluster.live().iter().all(|&node| cluster.engine(node).table().key_groups == KeyGroups::job_queues())
     );
-
-    config.peers.level_max = Level(5);
-    assert!(pair(config).agreed().unwrap().key_groups.is_empty());
 }
 
 /// A client of version 0.1 has one id, and a counter for each partition that it computes.
@@ -218,10 +214,4 @@ fn a_transaction_lists_the_keys_of_a_group() {
             assert!(exec(&format!("{listing}; DEL bull:ready")).starts_with("-CROSSSLOT"), "{listing}");
         }
     }
-
-    let mut config = EngineConfig::default();
-    config.peers.level_max = Level(6);
-    let mut cluster: Fixture = pair(config);
-    let node: NodeId = cluster.live()[0];
-    assert!(cluster.ask(node, "MULTI; KEYS bull:*; EXEC").starts_with("-CROSSSLOT KEYS works on"));
 }

@@ -2,13 +2,14 @@
 //! only once the last node of the older build is gone.
 
 use ringdove_core::ids::{Level, NodeId};
+use ringdove_core::mutants::Mutation;
 use ringdove_core::table::{ClusterSettings, Survival};
 use ringdove_engine::config::EngineConfig;
 use ringdove_engine::node::LevelObstacle;
 use ringdove_sim::clock::Clock;
 use ringdove_sim::cluster::{Cluster, NodeSpec};
 use ringdove_sim::random::Random;
-use ringdove_sim::testing::{SECOND_US, call, formed_with, sample, seeds, whole, words};
+use ringdove_sim::testing::{SECOND_US, call, empty_cluster, formed_with, node_spec, sample, seeds, whole};
 
 const SETTINGS: ClusterSettings =
     ClusterSettings { partitions: 16, replicas: 2, min_copies: 2, survival: Survival::Auto };
@@ -22,7 +23,7 @@ fn start(cluster: &mut Cluster, level: Level) -> NodeId {
 }
 
 fn three_earlier(seed: u64) -> (Cluster, Vec<NodeId>) {
-    three_at(seed, EngineConfig::default(), Level::FIRST)
+    three_at(seed, EngineConfig::default(), Level::OLDEST)
 }
 
 fn three_at(seed: u64, mut config: EngineConfig, level: Level) -> (Cluster, Vec<NodeId>) {
@@ -61,15 +62,15 @@ fn nodes_are_replaced_by_later_and_earlier_ones_until_the_level_rises() {
         cluster.holds_level = true;
         replace_all(&mut cluster, Level::NEWEST);
         cluster.run(RAISED_US);
-        assert_eq!(cluster.level(), Level::FIRST, "it is held");
-        replace_all(&mut cluster, Level::FIRST);
+        assert_eq!(cluster.level(), Level::OLDEST, "it is held");
+        replace_all(&mut cluster, Level::OLDEST);
         cluster.holds_level = false;
         replace_all(&mut cluster, Level::NEWEST);
         let raised = cluster.run_until(RAISED_US, |cluster| cluster.level() == Level::NEWEST);
         let leader = cluster.live().into_iter().find(|&node| cluster.engine(node).is_leading());
         let obstacle = leader.and_then(|node| cluster.engine(node).level_obstacle());
         assert!(raised, "seed {seed}: {obstacle:?}");
-        let late = start(&mut cluster, Level::FIRST);
+        let late = start(&mut cluster, Level::OLDEST);
         cluster.run(10 * SECOND_US);
         assert!(!cluster.engine(cluster.live()[0]).table().members.contains_key(&late));
         cluster.crash(late);
@@ -77,32 +78,10 @@ fn nodes_are_replaced_by_later_and_earlier_ones_until_the_level_rises() {
     }
 }
 
-/// Version 0.2.0 supports level 4.
+/// The features of the previous release work while nodes of both builds are members, and after the level has risen.
 #[test]
-fn a_cluster_at_level_4_keeps_its_features_and_rises() {
-    keeps_its_features_and_rises(Level(4));
-}
-
-/// Version 0.3.0 supports level 5.
-#[test]
-fn a_cluster_at_level_5_keeps_its_features_and_rises() {
-    keeps_its_features_and_rises(Level(5));
-}
-
-/// Version 0.4.0 supports level 6.
-#[test]
-fn a_cluster_at_level_6_keeps_its_features_and_rises() {
-    keeps_its_features_and_rises(Level(6));
-}
-
-/// Version 0.5.0 supports level 7.
-#[test]
-fn a_cluster_at_level_7_keeps_its_features_and_rises() {
-    keeps_its_features_and_rises(Level(7));
-}
-
-/// The features of a release work while nodes of both builds are members, and after the level has risen.
-fn keeps_its_features_and_rises(released: Level) {
+fn a_cluster_of_the_previous_release_keeps_its_features_and_rises() {
+    let released = Level::OLDEST;
     let (mut cluster, _) = three_at(40, EngineConfig::default(), released);
     let mut entries = 0;
     let mut add_entries = |cluster: &mut Cluster, level: Level| {
@@ -139,7 +118,7 @@ fn the_level_waits_for_earlier_members_that_are_away() {
     cluster.run(60 * SECOND_US);
     let engine = cluster.engine(later[0]);
     assert!(!engine.table().is_live(earlier[0]), "it counts as down");
-    assert_eq!(engine.table().level, Level::FIRST);
+    assert_eq!(engine.table().level, Level::OLDEST);
     assert_eq!(engine.level_obstacle(), Some(LevelObstacle::Build(earlier[0])));
     assert!(cluster.run_until(90 * SECOND_US, whole), "it came back");
     cluster.leave(earlier[0]);
@@ -151,21 +130,21 @@ fn the_level_waits_for_earlier_members_that_are_away() {
 #[test]
 fn no_earlier_node_joins_while_the_level_rises() {
     let rising = || {
-        let (mut cluster, _) = three_at(90, EngineConfig::default(), Level::FIRST);
+        let (mut cluster, _) = three_at(90, EngineConfig::default(), Level::OLDEST);
         replace_all(&mut cluster, Level::NEWEST);
         cluster
     };
     let mut cluster = rising();
     let start_us = cluster.now().mono_us;
-    assert!(cluster.run_until(RAISED_US, |cluster| cluster.level() > Level::FIRST));
+    assert!(cluster.run_until(RAISED_US, |cluster| cluster.level() > Level::OLDEST));
     let raised_us = cluster.now().mono_us - start_us;
     for early_ms in sample(4, (0..200).step_by(10)) {
         let mut cluster = rising();
         cluster.run(raised_us - early_ms * 1_000);
-        let late = start(&mut cluster, Level::FIRST);
+        let late = start(&mut cluster, Level::OLDEST);
         cluster.run(10 * SECOND_US);
         let is_member = cluster.engine(cluster.live()[0]).table().members.contains_key(&late);
-        assert!(!is_member || cluster.level() == Level::FIRST, "{early_ms} ms before the level rises");
+        assert!(!is_member || cluster.level() == Level::OLDEST, "{early_ms} ms before the level rises");
     }
 }
 
@@ -194,39 +173,43 @@ fn a_new_cluster_begins_at_the_newest_level_that_its_nodes_support() {
     assert_eq!(cluster.level(), Level::NEWEST);
     let held = EngineConfig { holds_level: true, ..EngineConfig::default() };
     let (mut cluster, _) = formed_with(61, held, SETTINGS, 3);
-    assert_eq!(cluster.level(), Level::FIRST);
+    assert_eq!(cluster.level(), Level::OLDEST);
     // Clients are served the same at every level.
     cluster.earlier_builds = Some(Random::new(1));
     cluster.start();
     cluster.settle(30 * SECOND_US);
 }
 
-/// A node of the first release would refuse the records of collections.
+/// Tells `node` every half second that an older process has dialled it. Returns whether the node still lives after ten seconds.
+fn survives_older_peer(cluster: &mut Cluster, node: NodeId) -> bool {
+    for _ in 0..20 {
+        cluster.input(node, |engine, now| engine.met_older(now, ([192, 0, 2, 1], 7379).into()));
+        cluster.run(SECOND_US / 2);
+    }
+    cluster.lives(node)
+}
+
 #[test]
-fn collections_are_refused_until_the_level_rises() {
-    let (mut cluster, _) = three_earlier(70);
-    let writes = [
-        "HSET {c}h f v",
-        "HINCRBY {c}i f 1",
-        "HSETEX {c}e EX 100 FIELDS 1 f v",
-        "RPUSH {c}l a",
-        "SADD {c}s a",
-        "ZADD {c}z 1 a",
-        "GEOADD {c}g 1 1 a",
-    ];
-    let mut number = 1_000;
-    let mut write_all = |cluster: &mut Cluster, expected: &str| {
-        for (write, node) in writes.into_iter().zip(cluster.live().into_iter().cycle()) {
-            let args: Vec<&[u8]> = words(write);
-            number += 1;
-            let reply = call(cluster, node, number, &args);
-            assert!(reply.starts_with(expected.as_bytes()), "{write}: {}", reply.escape_ascii());
-        }
-    };
-    write_all(&mut cluster, "-ERR this type of value can be used once all nodes");
-    replace_all(&mut cluster, Level::NEWEST);
-    assert!(cluster.run_until(RAISED_US, |cluster| cluster.level() == Level::NEWEST));
-    cluster.run(SECOND_US);
-    // Every write creates a new element, which shows that the refused writes had no effect.
-    write_all(&mut cluster, ":1");
+fn a_node_that_only_finds_an_older_peer_exits_and_forms_no_cluster() {
+    let mut cluster = empty_cluster(1, 2, Mutation::default());
+    let node = cluster.start_first(node_spec(0), true);
+    assert!(!survives_older_peer(&mut cluster, node));
+    assert_eq!(cluster.nodes[&node].engine.view().table().incarnation.0, 0);
+}
+
+#[test]
+fn a_forgotten_older_process_stops_no_restart_and_no_join() {
+    let mut cluster = empty_cluster(2, 2, Mutation::default());
+    let nodes = cluster.start_machines(0..3);
+    cluster.settle_with_voters(45 * SECOND_US, 2);
+    cluster.write_keys(nodes[0], KEYS);
+    cluster.crash_all();
+    let returned = cluster.start_on(node_spec(0));
+    assert!(survives_older_peer(&mut cluster, returned), "its directory is current");
+    let new = cluster.start_unlinked(node_spec(3), false);
+    cluster.connect(new, returned);
+    assert!(survives_older_peer(&mut cluster, new), "the directory of its peer is current");
+    cluster.start_machines(1..3);
+    cluster.settle_with_voters(45 * SECOND_US, 2);
+    expect_keys(&mut cluster);
 }

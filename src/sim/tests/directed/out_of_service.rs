@@ -157,20 +157,3 @@ fn a_standby_serves_from_its_first_cut_until_it_gets_another_source() {
         );
     }
 }
-
-#[test]
-fn an_incomplete_standby_of_level_5_is_marked_after_its_upgrade() {
-    let config = at_level(Level(5));
-    let (mut cluster, nodes) = formed_with(1, config, SETTINGS, 3);
-    set_role(&mut cluster, standby(1));
-    cluster.run(SECOND_US);
-    assert!(all_are(&cluster, None), "nodes of 0.3.0 must compute the same table");
-    cluster.level_max = Level::NEWEST;
-    for node in nodes {
-        cluster.start();
-        cluster.settle(60 * SECOND_US);
-        cluster.leave(node);
-        assert!(cluster.run_until(60 * SECOND_US, |cluster| cluster.live().len() == 3 && whole(cluster)));
-    }
-    assert!(cluster.run_until(60 * SECOND_US, |cluster| all_are(cluster, Some(OutOfService::Incomplete))));
-}

@@ -320,7 +320,7 @@ fn no_client_can_send_a_put_back() {
 /// A released node would pass a receipt on to its client.
 #[test]
 fn below_its_level_a_pop_has_no_receipt() {
-    let mut run = Run::new(10, at_level(Level(Level::RETURNED_POPS.0 - 1)));
+    let mut run = Run::new(10, at_level(Level::OLDEST));
     run.ask("FLUSHALL; RPUSH q a");
     run.pop(run.other, "BLPOP q 0");
     assert!(run.cluster.replies.iter().any(|(_, _, reply)| reply.ends_with(b"$1\r\na\r\n")));

@@ -192,21 +192,6 @@ fn a_witness_takes_no_partitions_of_a_lossy_member() {
 }
 
 #[test]
-fn no_quarantine_begins_while_a_member_lacks_the_level() {
-    let mut config = EngineConfig::default();
-    config.peers.level_max = Level(Level::QUARANTINES.0 - 1);
-    let (mut cluster, nodes) = formed_with(1, config, (1, 2, 2), false);
-    cluster.level_max = Level::NEWEST;
-    let upgraded = cluster.start_machines(1..4);
-    cluster.settle_with_voters(MINUTE_US, 1);
-    cluster.depose_leader();
-    cluster.network.make_lossy(upgraded[2], 30);
-    assert!(!cluster.run_until(30 * SECOND_US, |it| it.agreed().unwrap().quarantine.member.is_some()));
-    assert_eq!(cluster.call(nodes[0], "SET k0 new"), "+OK");
-    cluster.assert_no_alarms();
-}
-
-#[test]
 fn a_member_with_the_only_copies_hands_them_over() {
     catches(Mutant::FailOverOnlyCopy, |seed, mutation| {
         let (mut cluster, nodes) = formed_with(seed, mutated(mutation), (3, 1, 1), false);

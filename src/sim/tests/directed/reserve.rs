@@ -28,7 +28,6 @@ pub(super) struct Case {
     pub zones: &'static str,
     pub lanes: usize,
     pub has_disks: bool,
-    pub level: Level,
 }
 
 pub(super) const STORE: Case = Case {
@@ -40,7 +39,6 @@ pub(super) const STORE: Case = Case {
     zones: "",
     lanes: 1,
     has_disks: true,
-    level: Level::NEWEST,
 };
 const VOLATILE: Case = Case { eviction: VolatileLru, percent: 69, ..STORE };
 pub(super) const CACHE: Case = Case { eviction: AllKeysLru, nodes: 3, percent: 94, ..STORE };
@@ -55,7 +53,7 @@ pub(super) fn for_each(cases: &[Case], test: impl Fn(&mut Cluster, &[NodeId], Ca
             EngineConfig { bytes_max: LIMIT, eviction, lanes, rebuild_after_us, ..EngineConfig::default() };
         let settings = ClusterSettings { partitions, replicas, min_copies: 2, survival: Survival::Auto };
         let mut cluster = Cluster::new(seed, NetworkConfig::default(), config, settings);
-        (cluster.zones, cluster.level_max, cluster.shares_lanes) = (case.zones, case.level, lanes > 1);
+        (cluster.zones, cluster.shares_lanes) = (case.zones, lanes > 1);
         (cluster.sync_us, cluster.proves_deaths) = (case.has_disks.then_some(SECOND_US), true);
         let nodes: Vec<NodeId> = cluster.start_machines(0..case.nodes);
         settle(&mut cluster);
@@ -104,9 +102,9 @@ fn crash(cluster: &mut Cluster, node: NodeId) {
 #[test]
 #[ignore = "it simulates many configurations; CI runs it"]
 fn the_reserve_is_spent_on_a_rebuild_and_restored_after_the_return() {
-    let earlier = Case { level: Level(5), lanes: 4, ..STORE };
+    let crashed = Case { lanes: 4, ..STORE };
     for_each(
-        &[STORE, VOLATILE, earlier, Case { nodes: 5, replicas: 3, percent: 76, ..STORE }],
+        &[STORE, VOLATILE, crashed, Case { nodes: 5, replicas: 3, percent: 76, ..STORE }],
         |cluster, nodes, case| {
             if case.lanes > 1 {
                 crash(cluster, nodes[3])
@@ -492,7 +490,7 @@ fn a_lower_limit_evicts_only_if_no_other_node_has_room() {
 #[test]
 #[ignore = "it simulates many configurations; CI runs it"]
 fn a_cache_waits_for_crashed_members() {
-    let zoned = Case { nodes: 4, zones: "abab", lanes: 4, level: Level(5), ..CACHE };
+    let zoned = Case { nodes: 4, zones: "abab", lanes: 4, ..CACHE };
     // With three replicas, few partitions are left with a single copy, and a less full cache has room to rebuild them all.
     let triple = Case { nodes: 5, replicas: 3, percent: 96, ..CACHE };
     for_each(&[CACHE, zoned, triple], |cluster, nodes, case| {

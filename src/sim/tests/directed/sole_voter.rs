@@ -165,7 +165,7 @@ fn a_majority_is_required_as_soon_as_the_rule_says_so() {
 #[test]
 fn the_rule_for_failures_is_fixed_while_the_previous_release_may_return() {
     let mut cluster = empty_cluster(1, 2, Mutation::default());
-    cluster.level_max = Level(7);
+    cluster.level_max = Level::OLDEST;
     let nodes = cluster.start_machines(0..2);
     cluster.settle(30 * SECOND_US);
     assert!(!cluster.input(nodes[0], |engine, now| engine.admin(now).set_survival(Survival::Takeover)));

@@ -25,17 +25,11 @@ fn serves(cluster: &mut Cluster, node: NodeId, seed: u64) {
 }
 
 /// A cluster with data directories, some keys and all its voters.
-fn formed(
-    seed: u64,
-    count: u16,
-    survival: Survival,
-    level: Level,
-    mutation: Mutation,
-) -> (Cluster, Vec<NodeId>) {
+fn formed(seed: u64, count: u16, survival: Survival, mutation: Mutation) -> (Cluster, Vec<NodeId>) {
     let settings = ClusterSettings { partitions: 16, replicas: 2, min_copies: 2, survival };
     let config = mutated(mutation);
     let mut cluster = Cluster::new(seed, NetworkConfig::default(), config, settings);
-    (cluster.proves_deaths, cluster.sync_us, cluster.level_max) = (true, Some(SECOND_US), level);
+    (cluster.proves_deaths, cluster.sync_us) = (true, Some(SECOND_US));
     let nodes = cluster.start_machines(0..count);
     cluster.settle_with_voters(60 * SECOND_US, seed);
     write(&mut cluster, nodes[0], 0);
@@ -64,7 +58,7 @@ fn run_named_command(cluster: &mut Cluster, mut asked: NodeId) {
 
 /// One node is paused while the others write. They are killed, and the paused node resumes. Returns that node.
 fn resumes_alone(seed: u64, count: u16, survival: Survival, mutation: Mutation) -> (Cluster, NodeId) {
-    let (mut cluster, nodes) = formed(seed, count, survival, Level::NEWEST, mutation);
+    let (mut cluster, nodes) = formed(seed, count, survival, mutation);
     // The only voter of a pair needs no new incarnation to continue.
     let may_pause = |node: &NodeId| count > 2 || !cluster.engine(*node).is_leading();
     let paused = nodes.iter().copied().filter(may_pause).cycle().nth(seed as usize).expect("a node");
@@ -113,7 +107,7 @@ fn a_node_that_was_paused_continues_on_the_command_that_it_names() {
 
 #[test]
 fn a_pause_that_ended_while_the_leader_lived_prevents_no_takeover() {
-    let (mut cluster, nodes) = formed(1, 2, Survival::Takeover, Level::NEWEST, Mutation::default());
+    let (mut cluster, nodes) = formed(1, 2, Survival::Takeover, Mutation::default());
     let leader = usize::from(cluster.engine(nodes[1]).is_leading());
     cluster.pause(nodes[1 - leader], 6 * SECOND_US);
     cluster.run(8 * SECOND_US);
@@ -147,7 +141,7 @@ fn voters_that_have_lost_their_raft_logs_name_a_command_that_keeps_all_data() {
 #[test]
 fn a_pair_whose_voter_returns_without_its_raft_log_needs_no_operator() {
     for seed in seeds(0..3) {
-        let (mut cluster, nodes) = formed(seed, 2, Survival::Majority, Level::NEWEST, Mutation::default());
+        let (mut cluster, nodes) = formed(seed, 2, Survival::Majority, Mutation::default());
         let voter = u16::from(cluster.engine(nodes[1]).is_leading());
         cluster.crash(nodes[usize::from(voter)]);
         cluster.disks.get_mut(&voter).expect("a disk").voter_state = None;
@@ -157,21 +151,19 @@ fn a_pair_whose_voter_returns_without_its_raft_log_needs_no_operator() {
     }
 }
 
-/// Regression: below level 4, the survivor took empty directories at two addresses as proof that the originals were gone.
+/// The survivor must not take empty directories at two addresses as proof that the originals are gone.
 #[test]
 fn empty_directories_at_the_addresses_of_a_majority_give_nothing_up() {
-    for level in [Level(3), Level::NEWEST] {
-        let (mut cluster, nodes) = formed(1, 3, Survival::Auto, level, Mutation::default());
-        nodes[1..].iter().for_each(|&node| cluster.crash(node));
-        let late = [1, 2].map(|machine| cluster.disks.remove(&machine).expect("a disk"));
-        cluster.start_machines(1..3);
-        cluster.run(60 * SECOND_US);
-        assert_eq!(cluster.engine(nodes[0]).remedy(), Some(Remedy::MissingMembers), "level {level}");
-        cluster.disks.extend((3..).zip(late));
-        cluster.start_machines(3..5);
-        cluster.settle_with_voters(60 * SECOND_US, 1);
-        audit(&mut cluster, nodes[0], 0);
-    }
+    let (mut cluster, nodes) = formed(1, 3, Survival::Auto, Mutation::default());
+    nodes[1..].iter().for_each(|&node| cluster.crash(node));
+    let late = [1, 2].map(|machine| cluster.disks.remove(&machine).expect("a disk"));
+    cluster.start_machines(1..3);
+    cluster.run(60 * SECOND_US);
+    assert_eq!(cluster.engine(nodes[0]).remedy(), Some(Remedy::MissingMembers));
+    cluster.disks.extend((3..).zip(late));
+    cluster.start_machines(3..5);
+    cluster.settle_with_voters(60 * SECOND_US, 1);
+    audit(&mut cluster, nodes[0], 0);
 }
 
 /// How the only peer that knows of the lost writes meets the restored directory.
@@ -188,14 +180,10 @@ enum Meeting {
 
 /// Machine 0 is restored while machine 1, the only one that knows better, is away. It continues with machine 2, and
 /// restarts. Returns how often machine 1 sets its data aside afterwards, and whether it has kept its voter id.
-fn fork(seed: u64, restarts: u64, meeting: Meeting, holds_level_4: bool, mutation: Mutation) -> (u64, bool) {
-    let level = if holds_level_4 { Level::DURABLE } else { Level::NEWEST };
-    let (mut cluster, nodes) = formed(seed, 3, Survival::Auto, level, mutation);
-    (cluster.level_max, cluster.holds_level) = (Level::NEWEST, holds_level_4);
+fn fork(seed: u64, restarts: u64, meeting: Meeting, mutation: Mutation) -> (u64, bool) {
+    let (mut cluster, nodes) = formed(seed, 3, Survival::Auto, mutation);
     nodes.iter().for_each(|&node| cluster.crash(node));
-    let mut backup = cluster.disks[&0].clone();
-    // At level 4, the ancestry only reaches back to the oldest segment.
-    backup.keeps_segments = holds_level_4;
+    let backup = cluster.disks[&0].clone();
     let [first, peer] = cluster.start_machines(0..2)[..] else { unreachable!() };
     serves(&mut cluster, first, seed);
     write(&mut cluster, first, 1);
@@ -256,7 +244,6 @@ fn fork(seed: u64, restarts: u64, meeting: Meeting, holds_level_4: bool, mutatio
     }
     if mutation == Mutation::default() {
         cluster.settle_with_voters(60 * SECOND_US, seed);
-        assert_eq!(cluster.level(), level);
         audit(&mut cluster, restored, 2);
     } else {
         cluster.run(20 * SECOND_US);
@@ -277,20 +264,16 @@ fn a_peer_sets_its_data_aside_however_often_a_restored_node_has_restarted() {
         Meeting::ResumesFromPause,
     ];
     for (seed, meeting) in seeds_at_least(5, 0..15).zip(meetings.into_iter().cycle()) {
-        let (discards, keeps_voter) = fork(seed, seed / 5, meeting, false, Mutation::default());
+        let (discards, keeps_voter) = fork(seed, seed / 5, meeting, Mutation::default());
         assert!(discards > 0 && !keeps_voter, "seed {seed}, {meeting:?}: {discards} {keeps_voter}");
     }
 }
 
 #[test]
-fn a_fork_is_found_at_level_4_and_not_by_counting_runs() {
-    for seed in seeds(0..6) {
-        let (discards, keeps_voter) = fork(seed, 2, Meeting::Returns, true, Mutation::default());
-        assert!(discards > 0 && !keeps_voter);
-    }
+fn a_fork_is_not_found_by_counting_runs() {
     // The mutant lets the peer vote with the Raft log of the other history.
     catches(Mutant::CompareRunCounters, |seed, mutation| {
-        let (_, keeps_voter) = fork(seed, 2, Meeting::Returns, false, mutation);
+        let (_, keeps_voter) = fork(seed, 2, Meeting::Returns, mutation);
         !keeps_voter
     });
 }
@@ -323,7 +306,7 @@ fn an_operator_continues_from_the_newest_table_although_a_stale_member_runs() {
 /// The node that returns was killed first, and the member that still runs has the later writes.
 #[test]
 fn an_operator_continues_from_a_running_member_with_a_newer_table() {
-    let (mut cluster, nodes) = formed(0, 3, Survival::Auto, Level::NEWEST, Mutation::default());
+    let (mut cluster, nodes) = formed(0, 3, Survival::Auto, Mutation::default());
     cluster.crash(nodes[0]);
     cluster.run(12 * SECOND_US);
     cluster.crash(nodes[1]);
@@ -365,7 +348,7 @@ fn a_stale_member_of_a_pair_brings_its_own_partitions() {
 #[test]
 fn a_pair_recovers_from_a_copy_of_an_earlier_incarnation() {
     for restored in 0..2 {
-        let (mut cluster, nodes) = formed(0, 2, Survival::Auto, Level::NEWEST, Mutation::default());
+        let (mut cluster, nodes) = formed(0, 2, Survival::Auto, Mutation::default());
         nodes.iter().for_each(|&node| cluster.crash(node));
         let backup = cluster.disks[&restored].clone();
         cluster.disks.values_mut().for_each(|disk| disk.voter_state = None);
@@ -385,7 +368,7 @@ fn a_pair_recovers_from_a_copy_of_an_earlier_incarnation() {
 #[test]
 fn a_raft_log_without_a_table_counts_as_lost() {
     for count in [1, 3] {
-        let (mut cluster, nodes) = formed(0, count, Survival::Auto, Level::NEWEST, Mutation::default());
+        let (mut cluster, nodes) = formed(0, count, Survival::Auto, Mutation::default());
         cluster.crash(nodes[0]);
         cluster.disks.get_mut(&0).expect("a disk").log_lacks_table = true;
         let returned = cluster.start_on(node_spec(0));
@@ -401,7 +384,7 @@ fn a_raft_log_without_a_table_counts_as_lost() {
 fn a_node_that_has_given_way_does_not_pass_on_the_ended_history() {
     for is_copy in [false, true] {
         let seed = u64::from(is_copy);
-        let (mut cluster, nodes) = formed(seed, 3, Survival::Auto, Level::NEWEST, Mutation::default());
+        let (mut cluster, nodes) = formed(seed, 3, Survival::Auto, Mutation::default());
         nodes.iter().for_each(|&node| cluster.crash(node));
         let backup = cluster.disks[&0].clone();
         let ended = cluster.start_machines(0..2);
@@ -432,7 +415,7 @@ fn a_node_that_has_given_way_does_not_pass_on_the_ended_history() {
 /// never sync, so they record no new ancestry of that directory before they restart again.
 #[test]
 fn moved_directories_forget_the_runs_that_a_peers_copy_lacks() {
-    let (mut cluster, nodes) = formed(0, 3, Survival::Auto, Level::NEWEST, Mutation::default());
+    let (mut cluster, nodes) = formed(0, 3, Survival::Auto, Mutation::default());
     cluster.crash(nodes[0]);
     let backup = cluster.disks[&0].clone();
     cluster.start_machines([0]);

@@ -315,59 +315,6 @@ fn members_with_directories_replace_voters_without() {
     }
 }
 
-/// Creates three nodes with data directories and some keys. The nodes keep the cluster at the oldest protocol level.
-fn held(seed: u64) -> (Cluster, Vec<NodeId>) {
-    let mut cluster = empty_cluster(seed, 2, Mutation::default());
-    cluster.holds_level = true;
-    let nodes = cluster.start_machines([0, 1, 2]);
-    cluster.settle_with_voters(45 * SECOND_US, seed);
-    cluster.run(5 * SECOND_US);
-    write(&mut cluster, nodes[0], 0);
-    (cluster, nodes)
-}
-
-#[test]
-fn below_level_4_a_cluster_waits_for_every_member_and_then_continues() {
-    for seed in seeds_at_least(2, 0..6) {
-        let (mut cluster, nodes) = held(seed);
-        let dead: &[u16] = if seed % 2 == 0 { &[0, 1, 2] } else { &[0, 1] };
-        dead.iter().for_each(|&machine| cluster.crash(nodes[usize::from(machine)]));
-        let early = cluster.start_machines(dead[1..].iter().copied());
-        cluster.run(40 * SECOND_US);
-        assert!(early.iter().all(|&node| cluster.engine(node).is_loading()), "seed {seed}");
-        cluster.start_machines([0]);
-        cluster.settle_with_voters(45 * SECOND_US, seed);
-        assert_eq!(cluster.level(), Level::FIRST);
-        audit(&mut cluster, early[0], 0);
-    }
-}
-
-#[test]
-fn kills_at_any_moment_of_the_switch_to_level_4_lose_nothing() {
-    for seed in seeds_at_least(4, 0..40) {
-        let (mut cluster, nodes) = held(seed);
-        cluster.holds_level = false;
-        cluster.log_config.slow_us_max = 200_000;
-        for &node in &nodes {
-            cluster.input(node, |engine, now| {
-                engine.admin(now).configure(|config| config.level_after_us = SECOND_US);
-                engine.admin(now).hold_level(false);
-            });
-        }
-        assert!(cluster.run_until(20 * SECOND_US, |cluster| cluster.level() == Level(3)), "seed {seed}");
-        cluster.run(SECOND_US + seed * 12_000);
-        let dead: Vec<u16> = (0..3).filter(|&machine| seed % 4 != u64::from(machine)).collect();
-        dead.iter().for_each(|&machine| cluster.crash(nodes[usize::from(machine)]));
-        let mut returned = Vec::new();
-        for &machine in &dead {
-            returned.push(cluster.start_on(node_spec(machine)));
-            cluster.run(seed % 3 * 4 * SECOND_US);
-        }
-        cluster.settle_with_voters(45 * SECOND_US, seed);
-        audit(&mut cluster, returned[0], 0);
-    }
-}
-
 /// Regression: a node that had changed its address counted as having been displaced by another node, although that node
 /// was itself. After its directory was emptied, the cluster kept waiting for the old directory to return.
 #[test]

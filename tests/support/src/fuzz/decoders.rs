@@ -312,7 +312,7 @@ pub fn small_table() -> Table {
         primary: NodeId(primary),
         backups: vec![NodeId(backup)],
     };
-    let mut entry: Vec<_> = (1..=3).map(|id| TableChange::PutMember(member_of(id))).collect();
+    let mut entry: Vec<_> = (1..=3).map(|id| TableChange::Admit(member_of(id), table.level)).collect();
     entry.extend((0..).zip(owners).map(assign));
     table.apply(&entry);
     table.apply(&[TableChange::AddLearner { partition: PartitionId(2), epoch: Epoch(1), node: NodeId(1) }]);

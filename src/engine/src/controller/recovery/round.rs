@@ -25,7 +25,7 @@
 use crate::controller::message::{Held, Taken};
 use crate::controller::observed::Observed;
 use crate::controller::{ControllerConfig, SEAL_TIMEOUT_US};
-use ringdove_core::ids::{Epoch, Level, NodeId, PartitionId, Sequence};
+use ringdove_core::ids::{Epoch, NodeId, PartitionId, Sequence};
 use ringdove_core::mutants::Mutant;
 use ringdove_core::small_map::SmallMap;
 use ringdove_core::sort;
@@ -61,10 +61,6 @@ impl Offline<'_> {
     /// The live nodes that have returned with the data directories of in-sync replicas.
     fn returned(self) -> BTreeSet<NodeId> {
         self.assignment.isr.iter().filter_map(|&process| self.holder(process)).collect()
-    }
-
-    fn retains_copies(self) -> bool {
-        self.table.level >= Level::RETAINED_COPIES
     }
 }
 
@@ -143,8 +139,8 @@ impl RecoveryRound {
     /// Whether all returned in-sync replicas may have lost their last records, which other listed copies may still have.
     fn doubts_returned(&self, offline: Offline<'_>) -> bool {
         let Offline { assignment, observed, .. } = offline;
-        let has_others: bool = offline.retains_copies() && !assignment.eligible.is_empty();
-        has_others && offline.returned().into_iter().all(|node| observed.is_shortened(node))
+        !assignment.eligible.is_empty()
+            && offline.returned().into_iter().all(|node| observed.is_shortened(node))
     }
 
     /// Whether the holder of the copy of `process` has reported it.
@@ -159,10 +155,8 @@ impl RecoveryRound {
             assignment.copies().filter_map(|process| offline.holder(process)).collect()
         } else if !self.accepted && (self.may_resume(offline) || assignment.eligible.is_empty()) {
             offline.returned()
-        } else if self.accepted || offline.retains_copies() {
-            table.live_members().map(|member| member.node).collect()
         } else {
-            assignment.copies().filter_map(|process| offline.holder(process)).collect()
+            table.live_members().map(|member| member.node).collect()
         }
     }
 
@@ -255,7 +249,7 @@ impl RecoveryRound {
         }
         let voters: &[NodeId] = &observed.voters;
         let unsealed: usize = voters.iter().filter(|voter| !self.answers.contains_key(voter)).count();
-        if offline.retains_copies() && unsealed > 0 && 2 * unsealed >= voters.len() {
+        if unsealed > 0 && 2 * unsealed >= voters.len() {
             return Verdict::Wait;
         }
         let learned: Sequence = self.ranges(offline).map(|(_, _, last)| last).max().unwrap_or_default();
@@ -265,11 +259,10 @@ impl RecoveryRound {
         sort::by(&mut bases, Ord::cmp);
         let is_complete = |base: &Candidate| self.reach(offline, *base).0 >= learned.max(base.needed);
         let are_back: bool = assignment.eligible.iter().all(|it| offline.holder(it.node).is_some_and(counts));
-        // Below level 5, a replica stays eligible even if the learner with its missing records has since become in sync.
-        // That takes three copies per write, and the eligible replica that left last is then the only safe base.
-        let may_mislead: bool = !offline.retains_copies() && offline.table.replicas_needed() > 2 && !are_back;
         match bases.into_iter().rfind(is_complete) {
-            Some(base) if !may_mislead || assignment.eligible.len() == 1 => self.reach(offline, base).1,
+            Some(base) if are_back || !offline.table.may_mislead_recovery(assignment) => {
+                self.reach(offline, base).1
+            }
             // A member that is down may come back with a better replica.
             _ if are_back => Verdict::Nothing,
             _ => Verdict::Wait,
@@ -310,13 +303,9 @@ impl RecoveryRound {
             let (epoch, last) = self.replica_of(offline, node)?;
             let until: Sequence =
                 assignment.prefix_until(table.level, epoch, |it| offline.holder(it) == Some(node));
-            // Below level 5, a primary that returns with its data directory commits its whole log at once, including
-            // records that the absent replicas may never have received.
-            let has_store: bool = node != eligible.node || table.has_store(node);
             let needed: Sequence = match eligible.shared_until {
                 // The replica has followed the present primary, so it has the inherited records that are committed.
                 Sequence::MAX => Sequence(0),
-                shared_until if !offline.retains_copies() && has_store => shared_until,
                 _ => assignment.past.inherited,
             };
             Some(Candidate { shared: last.min(until), node, last, needed })
@@ -360,39 +349,25 @@ impl RecoveryRound {
         last: Sequence,
         is_in_sync: bool,
     ) -> TableChange {
-        let Offline { config, table, partition, assignment, observed, .. } = offline;
-        let (epoch, primary, is_loss) = (self.epoch, isr[0], self.accepted && !is_in_sync);
+        let Offline { config, partition, assignment, observed, .. } = offline;
+        let (epoch, is_loss) = (self.epoch, self.accepted && !is_in_sync);
         let is_covered = |process: &NodeId| match offline.holder(*process) {
             Some(node) => isr.contains(&node),
             None => config.mutation.is(Mutant::ForgetAbsent),
         };
-        if offline.retains_copies() {
-            let basis: Basis =
-                match offline.holder(assignment.primary).filter(|node| is_in_sync && isr.contains(node)) {
-                    _ if is_loss => Basis::Loss,
-                    Some(node) if observed.is_shortened(node) => Basis::ShortenedPrimary,
-                    Some(_) => Basis::Primary,
-                    None => Basis::Replica,
-                };
-            let covered: Vec<NodeId> = assignment.copies().filter(is_covered).collect();
-            // After a power cut, a copy that has not been compared may have a longer log.
-            let is_shortened = |node: &NodeId| observed.is_shortened(*node);
-            let has_unknown: bool = assignment.copies().any(|process| !self.has_reported(offline, process));
-            let may_lose: bool = is_loss || (has_unknown && isr.iter().all(is_shortened));
-            return TableChange::Continue { partition, epoch, isr, last, basis, may_lose, covered };
-        }
-        let is_listed: bool = assignment.copies().any(|node| node == primary);
-        if is_in_sync && table.level >= Level::DURABLE {
-            let absent: Vec<NodeId> =
-                assignment.isr.iter().copied().filter(|process| !is_covered(process)).collect();
-            TableChange::Resume { partition, epoch, isr, last, absent }
-        } else if self.accepted || is_listed || table.level < Level::RESTARTS {
-            TableChange::Recover { partition, epoch, primary, accepted: self.accepted || !is_listed }
-        } else {
-            // The node has restarted, and the partition still lists its old node id. A lossless `Recover` for the new id
-            // would not apply.
-            TableChange::Return { partition, epoch, isr }
-        }
+        let basis: Basis =
+            match offline.holder(assignment.primary).filter(|node| is_in_sync && isr.contains(node)) {
+                _ if is_loss => Basis::Loss,
+                Some(node) if observed.is_shortened(node) => Basis::ShortenedPrimary,
+                Some(_) => Basis::Primary,
+                None => Basis::Replica,
+            };
+        let covered: Vec<NodeId> = assignment.copies().filter(is_covered).collect();
+        // After a power cut, a copy that has not been compared may have a longer log.
+        let is_shortened = |node: &NodeId| observed.is_shortened(*node);
+        let has_unknown: bool = assignment.copies().any(|process| !self.has_reported(offline, process));
+        let may_lose: bool = is_loss || (has_unknown && isr.iter().all(is_shortened));
+        TableChange::Continue { partition, epoch, isr, last, basis, may_lose, covered }
     }
 }
 
@@ -419,9 +394,9 @@ mod tests {
         answers: &[(NodeId, Option<u64>, Taken)],
         adjust: fn(&mut Assignment, &mut RecoveryRound),
     ) -> Verdict {
-        let mut table = Table::new(Incarnation(1), settings(1, 2));
+        let mut table = Table::new(Incarnation(1), settings(1, 3));
         for id in 1..=4 {
-            table.apply(&[TableChange::PutMember(member(id))]);
+            table.apply(&[TableChange::Enter(member(id), NodeId(id).as_voter())]);
         }
         table.apply(&[TableChange::SetStatus(NodeId(1), MemberStatus::Down)]);
         let mut assignment = Assignment {
@@ -448,10 +423,10 @@ mod tests {
         }
         let config = ControllerConfig::new(NodeId(1));
         let now = Now { mono_us: SEAL_TIMEOUT_US, ..Now::default() };
-        adjust(&mut assignment, &mut asked);
-        if assignment.past != Default::default() {
-            table.level = Level::RETAINED_COPIES;
+        if shared_until < u64::MAX {
+            assignment.past.forks = vec![Fork { epoch: Epoch(5), last: Sequence(shared_until) }];
         }
+        adjust(&mut assignment, &mut asked);
         let (config, table, assignment, observed) = (&config, &table, &assignment, &Observed::default());
         asked.verdict(Offline { now, config, table, partition: P, assignment, observed })
     }
@@ -518,6 +493,21 @@ mod tests {
         };
         assert_eq!(verdict_of(10, &[], &[(X, Some(10), Taken::Nothing)], inherited), recover(X, 10));
         assert_eq!(verdict_of(10, &[], &[(X, Some(9), Taken::Nothing)], inherited), Verdict::Nothing);
+    }
+
+    #[test]
+    fn a_migrated_partition_with_three_copies_waits_for_all_its_eligible_replicas() {
+        fn with_second(held: &mut Assignment, _: &mut RecoveryRound) {
+            held.eligible.push(EligibleReplica { node: NodeId(1), shared_until: Sequence::MAX });
+            held.isr = vec![NodeId(9)];
+        }
+        let migrated = |held: &mut Assignment, asked: &mut RecoveryRound| {
+            with_second(held, asked);
+            held.past.forks = vec![Fork { epoch: Epoch(5), last: Sequence(0) }];
+        };
+        let answers = [(X, Some(10), Taken::Nothing), (L, None, Taken::Nothing)];
+        assert_eq!(verdict_of(u64::MAX, &[L], &answers, with_second), recover(X, 10));
+        assert_eq!(verdict_of(u64::MAX, &[L], &answers, migrated), Verdict::Wait);
     }
 
     #[test]

@@ -24,7 +24,10 @@ impl Leader {
         let (mut table, mut observed) =
             (Table::new(Incarnation(1), settings(64, replicas)), Observed::default());
         for (id, &(zone, bytes, bytes_max)) in (1..).zip(members) {
-            table.apply(&[TableChange::PutMember(Member { zone: zone.map(Into::into), ..member(id) })]);
+            table.apply(&[TableChange::Admit(
+                Member { zone: zone.map(Into::into), ..member(id) },
+                table.level,
+            )]);
             observed.memories.insert(NodeId(id), NodeMemory { bytes, bytes_max, eviction });
         }
         table.level = Level::NEWEST;

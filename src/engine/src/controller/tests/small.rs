@@ -8,7 +8,7 @@ use ringdove_core::table::{MemberStatus, Survival, Table, TableChange};
 fn table(count: u64) -> Table {
     let mut table = Table::new(Incarnation(1), settings(4, 2));
     for id in 1..=count {
-        table.apply(&[TableChange::PutMember(member(id))]);
+        table.apply(&[TableChange::Admit(member(id), table.level)]);
     }
     table
 }
@@ -79,7 +79,7 @@ fn witnesses_and_other_zones_vote_first() {
         let mut member = member(id);
         member.zone = Some(zone.into());
         member.weight = weight;
-        table.apply(&[TableChange::PutMember(member)]);
+        table.apply(&[TableChange::Admit(member, table.level)]);
     }
     assert_eq!(chosen(&table, &[1], &[]), [1, 4, 3]);
 }

@@ -8,7 +8,7 @@ use crate::message::Entry;
 use crate::node::directories::SUPERSEDED;
 use crate::node::{Node, Output};
 use crate::peers::Peer;
-use ringdove_core::ids::{Epoch, Incarnation, Level, NodeId};
+use ringdove_core::ids::{Epoch, Incarnation, NodeId};
 use ringdove_core::table::{Assignment, Basis, MemberStatus, Table, TableChange, TableEntry, earlier};
 use ringdove_core::time::Now;
 use std::sync::Arc;
@@ -32,11 +32,7 @@ impl Node {
             return None;
         }
         self.cx.view.set_now(self.clock.time.read(now));
-        let level: Level = self.cx.view.config.peers.level_min.max(Level::DURABLE);
-        let mut entry: TableEntry = match level > Level::DURABLE {
-            true => earlier::raising(&table, level),
-            false => vec![TableChange::RaiseLevel(level)],
-        };
+        let mut entry: TableEntry = earlier::raising(&table);
         // Mark all absent members down in one entry. Otherwise a dead primary could still count as live, and the
         // controller would remove its absent followers from the in-sync set.
         let live = table.live_members().map(|member| member.node);
@@ -55,9 +51,6 @@ impl Node {
             let own = table.partition_ids().zip(&table.partitions).filter(|(_, held)| is_only_here(held));
             entry.extend(own.map(|(partition, held)| {
                 let (epoch, isr) = (held.epoch, vec![self.cx.view.me]);
-                if table.level.max(level) < Level::HISTORIES {
-                    return TableChange::Return { partition, epoch, isr };
-                }
                 let last = stored.ends.get(partition.index()).copied().unwrap_or_default();
                 let covered: Vec<NodeId> = held.copies().collect();
                 TableChange::Continue {
@@ -86,7 +79,7 @@ impl Node {
         self.update_directory(|_, store| {
             store.entry = if is_alone { Entry::Alone } else { Entry::Confirmed }
         });
-        self.join_log(table.incarnation, table.level);
+        self.join_log(table.incarnation);
         let Restart { stored, is_superseded, .. } = restart?;
         let has_ended: bool =
             is_superseded || self.directories.linked(&self.cx.peers).any(|(_, other)| other.is_accepted_fork);

@@ -1,21 +1,21 @@
 //! Continues a cluster with a new Raft log (as a new *incarnation*) after a restart, in cases where the old log can't
 //! be used.
 //!
-//! This happens below protocol level 4, where no node uses its Raft log after a restart, and in a cluster of one or two
+//! This happens with directories from before level 4, whose Raft logs are missing or incomplete, and in a cluster of one or two
 //! nodes whose only voter has lost its log. The rule is conservative: *every member that the newest partition table
 //! lists as live must be present*, either still running or returned with its directory. Then none of them can have
 //! acted on a newer table. Nothing is inferred about absent members; only an operator can give them up.
 //!
 //! The node that starts the incarnation is its *founder*, which [`decide`](crate::node::succession::decide) chooses.
 //! The founder first asks the returned
-//! nodes for consent ([`Message::ProposeIncarnation`]), as version 0.1.1 does. Each returned node writes that consent
+//! nodes for consent ([`Message::ProposeIncarnation`]). Each returned node writes that consent
 //! to its journal, and only starts or accepts higher incarnations afterwards.
 
 use super::{ANSWER_WAIT_US, MISSING_AFTER_US, Phase, Recovery, Restart, Surroundings};
 use crate::message::{Message, Returned};
 use crate::node::succession::{Decision, Situation};
 use crate::node::{Context, Directories, Node, Output};
-use ringdove_core::ids::{Incarnation, Level, NodeId};
+use ringdove_core::ids::{Incarnation, NodeId};
 use ringdove_core::loss::AcceptLossError;
 use ringdove_core::small_map::SmallMap;
 use ringdove_core::table::{Table, earlier};
@@ -111,13 +111,12 @@ impl Node {
         self.clock.time.resume(now, incarnation, stored.ahead_ms, stored.latest_ms);
         self.cx.view.set_now(self.clock.time.read(now));
         self.joining.record_founding(&self.cx.view, incarnation);
-        let level: Level = self.cx.view.config.peers.level_min;
-        self.join_log(incarnation, former.level.max(level));
+        self.join_log(incarnation);
         let is_own = |node: &NodeId| self.directories.processes().contains(node);
         let counts = |node: &&NodeId| former.requires_majority() || former.is_live(**node);
         let is_alone = former.members.keys().filter(counts).all(is_own)
             && former.partitions.iter().all(|held| held.epoch.0 == 0 || held.isr.iter().any(is_own));
-        for change in earlier::raising(&former, level) {
+        for change in earlier::raising(&former) {
             former.apply_change(&change);
         }
         let table = match is_alone {
@@ -173,7 +172,7 @@ impl Node {
         let Some(stated) = self.cx.peers.get(from).and_then(|peer| peer.stated) else { return false };
         let cx = self.surroundings();
         let is_founder = match &self.recovery.restart {
-            // A new node's consent doesn't matter, but version 0.1.1 asks for it anyway.
+            // A new node's consent doesn't matter, but a founder may ask for it anyway.
             None => self.cx.view.table.incarnation.0 == 0,
             Some(Restart { phase: Phase::Entering { .. } | Phase::Founding { .. }, .. }) => false,
             Some(restart) if stated.0 != 0 => restart.stored.is_in(stated),

@@ -147,7 +147,7 @@ impl Node {
             voter: self.voting.voter(),
             former: None,
             standing,
-            level: Level::FIRST,
+            level: Level::default(),
             is_sole_voter: false,
             is_moved: false,
             entry: Entry::Waiting,
@@ -166,7 +166,8 @@ mod tests {
         let settings =
             ClusterSettings { partitions: 4, replicas: 2, min_copies: 2, survival: Survival::Auto };
         let mut table = Table::new(Incarnation(1), settings);
-        table.apply(&[TableChange::PutMember(Member::up(NodeId(1), "n".into(), ([127, 0, 0, 1], 1).into()))]);
+        let member = Member::up(NodeId(1), "n".into(), ([127, 0, 0, 1], 1).into());
+        table.apply(&[TableChange::Admit(member, Level::OLDEST)]);
         let kept = bounded((1..=300).map(NodeId).collect(), Some(&table));
         assert_eq!((kept.len(), kept[0], kept[PROCESSES_MAX - 1]), (PROCESSES_MAX, NodeId(1), NodeId(300)));
     }

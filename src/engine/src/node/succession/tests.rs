@@ -152,13 +152,7 @@ fn for_each_world(count: usize, check: &mut impl FnMut(&World, &[(usize, Decisio
     for survival in [Survival::Auto, Survival::Majority, Survival::Takeover] {
         for is_durable in [false, true] {
             for ever_three in [count >= 3, true].into_iter().take(1 + usize::from(count == 2 && is_durable)) {
-                rule_sets.push(Rules {
-                    survival,
-                    ever_three,
-                    is_small: false,
-                    is_durable,
-                    has_first_release: false,
-                });
+                rule_sets.push(Rules { survival, ever_three, is_small: false, is_durable });
             }
         }
     }
@@ -186,9 +180,9 @@ fn for_each_world(count: usize, check: &mut impl FnMut(&World, &[(usize, Decisio
                     continue;
                 }
                 let mut world = World { rules: rule_sets[0], members, is_complete: false, is_current: false };
-                for &rules in
-                    rule_sets.iter().filter(|rules| rules.is_durable || is_small != rules.ever_three)
-                {
+                for &rules in rule_sets.iter().filter(|rules| {
+                    rules.is_durable || (is_small != rules.ever_three && !members.iter().any(Member::runs))
+                }) {
                     // Four members get only the flags that allow the most.
                     for flags in if count < 4 { 0..4 } else { 3..4 } {
                         world.rules = Rules { is_small, ..rules };
@@ -257,10 +251,7 @@ fn makes_progress(world: &World, decisions: &[(usize, Decision)]) {
             Decision::Raft => holds(world.elects(), "a node waits only for an election that can succeed"),
             Decision::Fetch(node) => {
                 let source = world.members[node.0 as usize - 1];
-                holds(
-                    source.runs() || !world.rules.is_durable,
-                    "a table is fetched from a node that sends it",
-                );
+                holds(source.runs(), "a table is fetched from a node that sends it");
             }
             Decision::Operator(_) => holds(!world.elects(), "no operator is called to an election"),
             Decision::Begin(_) => {}

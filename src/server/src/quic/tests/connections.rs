@@ -80,28 +80,25 @@ fn two_dials_of_one_node_end_with_the_later_one() {
 #[test]
 fn a_better_connection_is_a_new_link_and_the_old_one_is_not_read_again() {
     run(async {
-        // The first release sends no serial numbers.
-        for [first, second] in [[1, 2], [0, 0]] {
-            let a = TestNode::start(A);
-            let old = open(a.addr, Role::Node, &numbered(first, None)).await.unwrap();
-            a.up(B).await;
-            let mut old_stream = hot_stream(&old).await;
-            write_frame(&mut old_stream, "in time").await;
-            assert_eq!(a.frames(B, Class::Hot, 1).await, ["in time"]);
-            let begun: u64 = a.mesh.links_begun();
-            assert!(!a.mesh.is_linked_after(B, begun));
+        let a = TestNode::start(A);
+        let old = open(a.addr, Role::Node, &numbered(1, None)).await.unwrap();
+        a.up(B).await;
+        let mut old_stream = hot_stream(&old).await;
+        write_frame(&mut old_stream, "in time").await;
+        assert_eq!(a.frames(B, Class::Hot, 1).await, ["in time"]);
+        let begun: u64 = a.mesh.links_begun();
+        assert!(!a.mesh.is_linked_after(B, begun));
 
-            let new = open(a.addr, Role::Node, &numbered(second, None)).await.unwrap();
-            write_frame(&mut old_stream, "too late").await;
-            write_frame(&mut hot_stream(&new).await, "new").await;
-            assert_eq!(a.down(B).await, DownReason::Local);
-            a.up(B).await;
-            assert_eq!(a.frames(B, Class::Hot, 1).await, ["new"]);
-            assert!(is_closed_as_silent(&old).await && a.mesh.is_linked_after(B, begun));
-            assert!(a.mesh.send(B, Class::Hot, "answer".into()));
-            new.connection.accept_uni().await.unwrap();
-            assert!(a.has_event().is_none());
-        }
+        let new = open(a.addr, Role::Node, &numbered(2, None)).await.unwrap();
+        write_frame(&mut old_stream, "too late").await;
+        write_frame(&mut hot_stream(&new).await, "new").await;
+        assert_eq!(a.down(B).await, DownReason::Local);
+        a.up(B).await;
+        assert_eq!(a.frames(B, Class::Hot, 1).await, ["new"]);
+        assert!(is_closed_as_silent(&old).await && a.mesh.is_linked_after(B, begun));
+        assert!(a.mesh.send(B, Class::Hot, "answer".into()));
+        new.connection.accept_uni().await.unwrap();
+        assert!(a.has_event().is_none());
     });
 }
 

@@ -167,7 +167,7 @@ impl Cluster {
 
     /// Forms a new cluster with `node` as its first member.
     pub async fn form(&self, node: u64) -> Proposed {
-        let first = vec![TableChange::PutMember(member(node))];
+        let first = vec![TableChange::Admit(member(node), ringdove_core::ids::Level::OLDEST)];
         self.log(node).form(first, table(Incarnation(1))).await.unwrap()
     }
 

@@ -51,7 +51,7 @@ fn membership() -> Membership {
 
 fn table() -> Table {
     let settings = ClusterSettings { partitions: 4, replicas: 3, min_copies: 2, survival: Survival::Auto };
-    Table::new(GROUP.incarnation, settings)
+    Table { level: ringdove_core::ids::Level(2), ..Table::new(GROUP.incarnation, settings) }
 }
 
 /// An entry of each kind.

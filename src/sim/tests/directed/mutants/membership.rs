@@ -66,7 +66,7 @@ fn a_leader_raises_no_level_that_a_member_lacks() {
             ..EngineConfig::default()
         };
         let (mut cluster, nodes) = formed_with(seed, config, SETTINGS, 1);
-        (cluster.level_max, cluster.holds_level) = (Level::FIRST, false);
+        (cluster.level_max, cluster.holds_level) = (Level::OLDEST, false);
         let earlier = cluster.start();
         assert!(cluster.run_until(5 * SECOND_US, |cluster| cluster.engine(earlier).is_ready()));
         cluster.input(nodes[0], |engine, now| engine.admin(now).hold_level(false));
