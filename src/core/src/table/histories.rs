@@ -1,7 +1,7 @@
 //! The points at which the logs of the partitions may have lost records, so that an observer's position names a history.
 
 use super::{Assignment, Basis, Table, TableChange};
-use crate::ids::{Epoch, HistoryId, Level, PartitionId, Sequence};
+use crate::ids::{Epoch, HistoryId, PartitionId, Sequence};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::sync::Arc;

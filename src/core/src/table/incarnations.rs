@@ -2,7 +2,7 @@
 //! group. Nodes start an incarnation outside of Raft, when the old Raft group can't continue.
 
 use super::{Assignment, Member, MemberStatus, Table, TableChange};
-use crate::ids::{Epoch, Incarnation, Level, NodeId, VoterId};
+use crate::ids::{Epoch, Incarnation, NodeId, VoterId};
 use crate::small_map::SmallMap;
 use std::sync::Arc;
 

@@ -12,7 +12,7 @@ use super::{
     ClusterSettings, MAP_COUNT_MAX, MapDefaults, MapDefinition, NAME_BYTES_MAX, Survival, Table, TableChange,
 };
 use crate::database::{DATABASES, DatabaseMaps};
-use crate::ids::{Incarnation, Level, MapId, PartitionId};
+use crate::ids::{Incarnation, MapId, PartitionId};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 

@@ -4,7 +4,7 @@
 //! member is an owner again in the same table in which another member fails or leaves.
 
 use super::Table;
-use crate::ids::{Level, NodeId};
+use crate::ids::NodeId;
 use crate::small_map::SmallMap;
 use serde::{Deserialize, Serialize};
 

@@ -3,7 +3,7 @@
 
 use super::apply::is_distinct;
 use super::{Member, MemberStatus, Table};
-use crate::ids::{Level, NodeId, VoterId};
+use crate::ids::{NodeId, VoterId};
 use crate::small_map::SmallMap;
 use serde::{Deserialize, Serialize};
 

@@ -19,7 +19,7 @@
 //! come from a clock that stood still. Adopting it would bring expired keys back, and leave the cluster behind for good.
 
 use super::Now;
-use crate::ids::{Incarnation, NodeId, Version};
+use crate::ids::{Incarnation, NodeId};
 use crate::small_map::SmallMap;
 
 /// Clocks that seem to differ by at most this many milliseconds are not adjusted.

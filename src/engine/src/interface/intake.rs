@@ -19,7 +19,7 @@ use crate::lane::{Lanes, drop_unwanted_leftovers};
 use crate::node::Node;
 use crate::partition::Partition;
 use crate::partition::snapshot::Growth;
-use ringdove_core::ids::{Level, NodeId, PartitionId};
+use ringdove_core::ids::{NodeId, PartitionId};
 use ringdove_core::mutants::Mutant;
 use ringdove_core::table::{Assignment, Member};
 

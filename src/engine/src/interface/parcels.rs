@@ -9,7 +9,7 @@ use crate::lane::{Content, LaneId, LaneSet, Parcel, RecordsAt, only_message};
 use crate::message::{AppendError, Message, Records};
 use crate::peers::{Mark, Received, Ticket};
 use bytes::Bytes;
-use ringdove_core::ids::{Level, NodeId, PartitionId};
+use ringdove_core::ids::{NodeId, PartitionId};
 use ringdove_core::mutants::Mutant;
 use std::collections::BTreeSet;
 

@@ -11,9 +11,8 @@
 use super::{Context, Joining};
 use crate::message::{CLAIMED_SEEDS_MAX, Message};
 use crate::peers::Peers;
-use ringdove_core::ids::{Incarnation, Level, NodeId};
+use ringdove_core::ids::{Incarnation, NodeId};
 use ringdove_core::small_map::SmallMap;
-use ringdove_core::table::Table;
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
 

@@ -3,7 +3,7 @@
 
 use super::{Context, Node, SharedView};
 use crate::message::Message;
-use ringdove_core::ids::{Incarnation, Level, NodeId};
+use ringdove_core::ids::{Incarnation, NodeId};
 use ringdove_core::mutants::Mutant;
 use ringdove_core::table::Table;
 use ringdove_core::time::Now;

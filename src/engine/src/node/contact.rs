@@ -21,7 +21,7 @@ use super::{Context, Node, PubSub, Voting};
 use crate::context::Deadline;
 use crate::message::{Attestation, MemberReport, MembersDigest, Message};
 use crate::peers::Attested;
-use ringdove_core::ids::{Level, NodeId, TableVersion};
+use ringdove_core::ids::{NodeId, TableVersion};
 use ringdove_core::mutants::Mutant;
 use ringdove_core::small_map::SmallMap;
 use ringdove_core::table::{MemberStatus, Table};

@@ -14,7 +14,7 @@ use crate::context::{Deadline, NodeView};
 use crate::controller::{Controller, Report};
 use crate::lane::Lanes;
 use crate::membership::Membership;
-use ringdove_core::ids::{Level, NodeId};
+use ringdove_core::ids::NodeId;
 use ringdove_core::mutants::Mutant;
 use ringdove_core::table::{MemberStatus, Table};
 use ringdove_core::time::Now;

@@ -18,7 +18,7 @@ use crate::controller::Silence;
 use crate::message::{Message, Statement};
 use crate::peers::{LinkSample, Peer};
 use ringdove_core::failure_timeout::FailureTimeout;
-use ringdove_core::ids::{Level, NodeId};
+use ringdove_core::ids::NodeId;
 use ringdove_core::mutants::Mutant;
 use ringdove_core::quorum::Voters;
 use ringdove_core::small_map::SmallMap;

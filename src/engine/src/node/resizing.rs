@@ -5,7 +5,6 @@ use super::{Context, Node};
 use crate::context::Deadline;
 use crate::controller::{CapacityQuestion, Forecast, Report};
 use crate::peers::Peer;
-use ringdove_core::ids::{Level, NodeId};
 use ringdove_core::outcome::RequestId;
 use ringdove_core::resize::Resize;
 use ringdove_core::resp::{Proto, ReplyWriter};
@@ -118,7 +117,7 @@ impl Node {
         resize: Resize,
         reply: &mut ReplyWriter<'_>,
     ) -> bool {
-        let view: &NodeView = &self.cx.view;
+        let Context { view, .. } = &self.cx;
         let is_owner: bool = view.table.members.get(&view.me).is_some_and(|member| member.weight > 0);
         let question: Option<CapacityQuestion> = match resize {
             Resize::PlanLeave if has_successor(&self.cx) => Some(CapacityQuestion::DryRun),

@@ -9,7 +9,7 @@ use super::succession::{
 use super::{Context, Directories, Node, Output};
 use crate::context::NodeView;
 use crate::lane::Lanes;
-use ringdove_core::ids::{Epoch, Level, NodeId, Sequence};
+use ringdove_core::ids::{Epoch, NodeId, Sequence};
 use ringdove_core::mutants::Mutant;
 use ringdove_core::table::{Assignment, Survival, Table};
 use ringdove_core::time::Now;

@@ -179,10 +179,13 @@ fn for_each_world(count: usize, check: &mut impl FnMut(&World, &[(usize, Decisio
                 if members.iter().any(is_impossible) {
                     continue;
                 }
+                // No process runs in a cluster whose directories lack their Raft logs.
+                let has_running = members.iter().any(Member::runs);
                 let mut world = World { rules: rule_sets[0], members, is_complete: false, is_current: false };
-                for &rules in rule_sets.iter().filter(|rules| {
-                    rules.is_durable || (is_small != rules.ever_three && !members.iter().any(Member::runs))
-                }) {
+                for &rules in rule_sets
+                    .iter()
+                    .filter(|rules| rules.is_durable || (is_small != rules.ever_three && !has_running))
+                {
                     // Four members get only the flags that allow the most.
                     for flags in if count < 4 { 0..4 } else { 3..4 } {
                         world.rules = Rules { is_small, ..rules };
