@@ -248,8 +248,6 @@ pub enum Mutant {
     KeepTrialVersions,
     /// Expiry and eviction delete locked keys.
     SweepLockedKeys,
-    /// A transaction without a rank waits for locks in any order of partitions, so transactions can deadlock.
-    LockInAnyOrder,
     /// A transaction keeps its locks although an older one waits for them, so transactions can deadlock.
     NeverGiveWay,
     /// A coordinator counts the vote of a participant that has given way, and has released its locks.

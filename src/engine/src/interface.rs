@@ -101,9 +101,9 @@ use outages::Outages;
 use parcels::Parcels;
 pub use restart::{Findings, ReadJournal, Replay, Resumed, Unusable};
 use ringdove_commands::command::Flags;
-use ringdove_commands::op::{Op, ReplyBytes, Submitted, append_error};
+use ringdove_commands::op::{Op, ReplyBytes, Submitted};
 use ringdove_core::clients::ConnectionId;
-use ringdove_core::ids::{Level, NodeId, PartitionId};
+use ringdove_core::ids::{NodeId, PartitionId};
 use ringdove_core::outcome::RequestId;
 use ringdove_core::quorum::Leadership;
 use ringdove_core::table::{Member, Table};
@@ -188,9 +188,6 @@ impl LaneViews {
         lane.learned = (self.view_version, self.version);
     }
 }
-
-const CANNOT_WAIT: &str =
-    "ERR No command can wait for a key until all nodes of the cluster run ringdove 0.1.1 or later";
 
 impl Engine {
     /// Creates a node that knows no other node. `member` describes the new node, and `entropy` seeds its random
@@ -423,10 +420,6 @@ impl Engine {
         let mut deadline_us = self.node.cx.view.next_deadline_us();
         let wait_us = op.wait_us();
         if wait_us > 0 {
-            if self.node.cx.view.table.level < Level::BLOCKING {
-                append_error(out, CANNOT_WAIT);
-                return Submitted::Done;
-            }
             deadline_us += wait_us;
             self.schedule.stir(now);
         }

@@ -7,7 +7,7 @@
 //!
 //! If a link is lost, the unanswered reads and exactly-once writes that were sent over it are repeated. `tags.rs` makes every
 //! forwarded write an exactly-once write, `lines.rs` and `chain.rs` keep repeated reads from seeing later writes, and `departures.rs` drops the
-//! operations of clients that have gone. `put_backs.rs` returns what was popped for such clients. Below level 6, only scripts get tags, and other writes fail with an unknown outcome.
+//! operations of clients that have gone. `put_backs.rs` returns what was popped for such clients.
 
 mod blocking;
 pub(crate) mod chain;

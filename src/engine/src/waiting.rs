@@ -278,16 +278,15 @@ impl Waiting {
     }
 
     /// Parks the returned operations of a partition ahead of the later ones, in the order in which they were sent. Returns
-    /// those that must not be repeated. `me` is the local node.
+    /// those that must not be repeated.
     pub fn park_returned(
         &mut self,
         partition: PartitionId,
-        me: NodeId,
         has_departed: &dyn Fn(ReplyTo) -> bool,
     ) -> Vec<Parked> {
         let returned: Returned = self.returned.remove(&partition).unwrap_or_default();
         self.len -= returned.operations.len();
-        let (repeated, overtaken) = returned.divide(me, has_departed);
+        let (repeated, overtaken) = returned.divide(has_departed);
         repeated.into_iter().for_each(|parked| self.park_first(parked));
         overtaken
     }

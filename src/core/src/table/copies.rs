@@ -267,11 +267,10 @@ impl Assignment {
     }
 
     /// The sequence up to which the log of `epoch` belongs to the history. The result holds for the copies that this
-    /// assignment lists. It is `None` if a table of this level doesn't say.
-    pub fn shared_until(&self, level: Level, epoch: Epoch) -> Option<Sequence> {
+    /// assignment lists.
+    pub fn shared_until(&self, epoch: Epoch) -> Sequence {
         let later = self.past.forks.iter().filter(|fork| fork.epoch > epoch);
-        let is_known: bool = level >= Level::RETAINED_COPIES || epoch == self.epoch;
-        is_known.then(|| later.map(|fork| fork.last).min().unwrap_or(Sequence::MAX))
+        later.map(|fork| fork.last).min().unwrap_or(Sequence::MAX)
     }
 
     /// The sequence up to which a listed replica that was last used in `epoch` is a prefix of the history. `is_holder`
@@ -279,10 +278,10 @@ impl Assignment {
     ///
     /// **Invariant.** A partition continues only from a replica whose last record is at most this sequence. Nothing can
     /// undo later records, and replies may have shown since that those writes never happened.
-    pub fn prefix_until(&self, level: Level, epoch: Epoch, is_holder: impl Fn(NodeId) -> bool) -> Sequence {
+    pub fn prefix_until(&self, epoch: Epoch, is_holder: impl Fn(NodeId) -> bool) -> Sequence {
         let own = self.eligible.iter().filter(|eligible| is_holder(eligible.node));
         let listed: Option<Sequence> = own.map(|eligible| eligible.shared_until).min();
-        listed.max(self.shared_until(level, epoch)).unwrap_or_default()
+        listed.unwrap_or_default().max(self.shared_until(epoch))
     }
 
     /// The first epoch whose copies hold no write that the partition has lost.
@@ -425,7 +424,7 @@ mod tests {
             isr: vec![primary],
             last: Sequence(7),
         }]);
-        let until = |epoch| table.partitions[0].prefix_until(table.level, epoch, |node| node == NODES[0]);
+        let until = |epoch| table.partitions[0].prefix_until(epoch, |node| node == NODES[0]);
         assert_eq!([Epoch(1), Epoch(2)].map(until), [Sequence(7), Sequence::MAX]);
         assert!(table.has_single_copy(P));
     }
@@ -455,6 +454,6 @@ mod tests {
         let mut held = Assignment::default();
         (1..100).for_each(|n| held.past.add_fork(Fork { epoch: Epoch(n), last: Sequence(10 * n) }));
         assert_eq!(held.past.forks.len(), HOLDERS_MAX);
-        assert!((0..99).all(|n| held.shared_until(Level::NEWEST, Epoch(n)) <= Some(Sequence(10 * n + 10))));
+        assert!((0..99).all(|n| held.shared_until(Epoch(n)) <= Sequence(10 * n + 10)));
     }
 }

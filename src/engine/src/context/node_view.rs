@@ -69,8 +69,6 @@ pub struct NodeView {
     pub is_tight: bool,
     /// What tracking and monitoring clients anywhere in the cluster need to hear of.
     pub reported: Interest,
-    /// Whether a client of any node uses `CLIENT TRACKING` with `BCAST`, below [`Level::COMMITTED_FEEDS`](ringdove_core::ids::Level::COMMITTED_FEEDS).
-    pub has_broadcast_clients: bool,
     /// When a write of this node was last left without an answer. Older connections count as opened at this time.
     pub renewed_us: u64,
     /// See [`Admin::set_refused`](crate::interface::Admin::set_refused).
@@ -132,7 +130,6 @@ impl NodeView {
             full_disks: SmallVec::new(),
             is_tight: false,
             reported: Interest::default(),
-            has_broadcast_clients: false,
             renewed_us: 0,
             is_refused: false,
             awaits_voter: false,
@@ -307,7 +304,7 @@ impl NodeView {
     #[inline(always)]
     pub fn followers_may_read(&self, map: MapId) -> bool {
         let is_plain_map = || !self.table.is_destroyed(map) && self.table.map_defaults(map).idle_ms == 0;
-        self.config.reads_replicas && !self.has_broadcast_clients && (map == MapId(0) || is_plain_map())
+        self.config.reads_replicas && (map == MapId(0) || is_plain_map())
     }
 
     /// Whether code from the catalog has to wait for a later table. The client's node has chosen `required`, which is 0

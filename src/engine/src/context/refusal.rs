@@ -4,7 +4,7 @@ use super::{LaneState, NodeView};
 use crate::message::ForwardOutcome;
 use crate::waiting::{ReplyTo, StepId, WaitReason};
 use ringdove_commands::op::{EncodedOp, IN_DOUBT, ReplyBytes};
-use ringdove_core::ids::{Level, NodeId, PartitionId};
+use ringdove_core::ids::{NodeId, PartitionId};
 use ringdove_core::outcome::{OpOutcome, RequestId};
 
 /// Why an operation ends without a reply from its partition.
@@ -40,7 +40,7 @@ impl Refusal {
         matches!(self, Refusal::InDoubt { .. })
     }
 
-    /// The age in the [answer](Refusal::answer) that an operation is in doubt. Earlier builds send none.
+    /// The age in the [answer](Refusal::answer) that an operation is in doubt. A relay that has lost its link sends none.
     pub(crate) fn age_us_in(answer: &[u8]) -> u64 {
         answer.try_into().map_or(0, u64::from_le_bytes)
     }
@@ -57,7 +57,7 @@ impl Refusal {
             (Refusal::InDoubt { .. }, _) => IN_DOUBT.into(),
             (Refusal::NotRun(reason), None) => view.refusal(partition, reason).into(),
             (Refusal::NotRun(reason), Some(_)) => {
-                ReplyBytes::of(OpOutcome::NotRun(reason.unavailable()), reason.encode(Level::WAIT_REASONS))
+                ReplyBytes::of(OpOutcome::NotRun(reason.unavailable()), reason.encode())
             }
         }
     }
@@ -70,15 +70,14 @@ impl Refusal {
                 Notice::Doubt(id, age_us)
             }
             (ReplyTo::Local(id), _) => Notice::Reply(id, self.reply(view, id, partition)),
-            (ReplyTo::Node(node, id), _) => Notice::Answer(node, id, self.answer(view.table.level)),
+            (ReplyTo::Node(node, id), _) => Notice::Answer(node, id, self.answer()),
         })
     }
 
     /// The answer for the node that has forwarded the operation.
-    fn answer(self, level: Level) -> (ForwardOutcome, Vec<u8>) {
+    fn answer(self) -> (ForwardOutcome, Vec<u8>) {
         match self {
-            Refusal::NotRun(reason) => (ForwardOutcome::Expired(reason.unavailable()), reason.encode(level)),
-            Refusal::InDoubt { .. } if level < Level::REPLICA_READS => (ForwardOutcome::InDoubt, Vec::new()),
+            Refusal::NotRun(reason) => (ForwardOutcome::Expired(reason.unavailable()), reason.encode()),
             Refusal::InDoubt { age_us } => (ForwardOutcome::InDoubt, age_us.to_le_bytes().into()),
         }
     }

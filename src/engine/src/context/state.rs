@@ -75,9 +75,6 @@ pub struct LaneState {
     pub(crate) learned: (u64, u64),
     /// Keyspace notifications and messages of scripts that wait to be published. `None` if neither is in use.
     pub notifications: Option<Box<Notifications>>,
-    /// True if this node has skipped some partition tables, and a replica may have been rebuilt meanwhile without the
-    /// learners on this node noticing.
-    pub(crate) may_have_missed_rebuilds: bool,
     /// True if this node's table lists it as down, or if the node has skipped the previous table, which may have done so.
     pub(crate) may_have_been_down: bool,
     /// The time of the last tick.

@@ -16,7 +16,7 @@ use crate::partition::Partition;
 use crate::router::departures::{Departures, Told};
 use crate::waiting::{Gone, Parked, ReplyTo, StepId, WaitReason};
 use ringdove_commands::command::distributed::Fragment;
-use ringdove_core::ids::{Level, NodeId, PartitionId};
+use ringdove_core::ids::{NodeId, PartitionId};
 use ringdove_core::mutants::Mutant;
 use ringdove_core::table::MemberStatus;
 use ringdove_session::life::{CLOSE_US, STALL_US};
@@ -128,7 +128,7 @@ pub(super) fn tick(engine: &mut Engine, is_slow: bool) {
     let (mut reported, mut cancelled) = (BTreeSet::<(NodeId, u64)>::new(), BTreeSet::<(NodeId, u64)>::new());
     let requester = |reply_to: ReplyTo| requester_of(lanes, reply_to);
     ops.router.visit_departed(now_us.saturating_sub(REPORT_AFTER_US), &requester, &mut |id, forwarded| {
-        if forwarded.told == Told::Nothing && cx.view.table.level >= Level::DEPARTURES {
+        if forwarded.told == Told::Nothing {
             forwarded.told = Told::Departure;
             reported.insert((forwarded.to, id));
         }

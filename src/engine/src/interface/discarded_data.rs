@@ -6,7 +6,7 @@
 
 use super::Engine;
 use crate::partition::Replica;
-use ringdove_core::ids::{Incarnation, Level, PartitionId};
+use ringdove_core::ids::{Incarnation, PartitionId};
 use ringdove_core::table::{Assignment, Table};
 
 /// A notice that this node discards data that no other node may have. Either the node joins another incarnation, or
@@ -48,10 +48,8 @@ impl Engine {
         // A copy that the table still lists has lost nothing if it is a prefix of the history.
         let is_listed: bool =
             held.copies().any(|node| self.node.cx.view.is_own(node)) && !held.eligible.is_empty();
-        let is_kept = |it: &Replica| {
-            it.epoch >= since
-                || (is_listed && Some(it.last) <= held.shared_until(Level::RETAINED_COPIES, it.epoch))
-        };
+        let is_kept =
+            |it: &Replica| it.epoch >= since || (is_listed && it.last <= held.shared_until(it.epoch));
         let keys = |replica: &Replica| if is_kept(replica) { 0 } else { replica.shard.key_count() as u64 };
         let staged = partition.staging.as_ref().map(|staging| &staging.replica);
         partition.replica.iter().filter(|_| !is_chosen).chain(staged).map(keys).sum()

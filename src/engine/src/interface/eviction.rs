@@ -7,13 +7,12 @@
 //! Equal fractions are wrong when one primary has a cold cache and another has only hot keys. So the primaries send each
 //! other an [`Offer`] for each node that is nearly full, which says how cold their next victims are. A primary spares
 //! entries that are clearly warmer than another primary's offer, and takes over the shares of the primaries whose offers
-//! are clearly warmer than its own. Offers are only advice: a primary without offers, such as one of an earlier build,
-//! evicts its own share.
+//! are clearly warmer than its own. Offers are only advice: a primary without offers evicts its own share.
 
 use super::Engine;
 use crate::message::{Load, Message, Offer};
 use crate::partition::Partition;
-use ringdove_core::ids::{Level, NodeId};
+use ringdove_core::ids::NodeId;
 use ringdove_core::small_map::SmallMap;
 use ringdove_core::table::Assignment;
 use ringdove_store::{Coldness, EvictionPolicy};
@@ -155,7 +154,6 @@ impl Engine {
     fn exchanges_offers(&self) -> bool {
         let view = &self.node.cx.view;
         view.config.eviction != EvictionPolicy::NoEviction
-            && view.table.level >= Level::EVICTION_OFFERS
             && view.table.members.len() > 1
             && view.table.settings.replicas > 1
     }

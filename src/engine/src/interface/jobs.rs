@@ -33,7 +33,7 @@ use crate::waiting::{Parked, ReplyTo, WaitReason};
 use bytes::Bytes;
 use ringdove_commands::command::Flags;
 use ringdove_commands::op::{Op, OwnedOp};
-use ringdove_core::ids::{Level, NodeId, PartitionId};
+use ringdove_core::ids::{NodeId, PartitionId};
 use ringdove_core::mutants::Mutant;
 use ringdove_core::small_map::SmallMap;
 use ringdove_core::table::Table;
@@ -50,9 +50,6 @@ const ROUND_TRIP_US_MAX: u64 = 100_000;
 /// The engine runs the operations of other nodes and parked operations for at most this long per input. The inputs
 /// that arrive while a tick is overdue share that time, so the wait of timers and links does not grow with the number of peers.
 const INPUT_US_MAX: u64 = 50_000;
-/// A primary of an earlier build needs 400 ms to resend refused records, and restarts the snapshot of a learner that
-/// refuses any. While a cluster may have such nodes, only records that take this many times longer go to a job.
-const EARLIER_BUILD_FACTOR: u64 = 64;
 
 /// The engine's state for jobs.
 #[derive(Default)]
@@ -156,10 +153,7 @@ impl Engine {
         frame: &Bytes,
         records: &Records<'_>,
     ) -> Result<(), AppendError> {
-        let mut steps_max = self.node.cx.view.config.short_steps_max;
-        if self.node.cx.view.table.level < Level::JOBS {
-            steps_max = steps_max.saturating_mul(EARLIER_BUILD_FACTOR);
-        }
+        let steps_max: u64 = self.node.cx.view.config.short_steps_max;
         let Some((partition, lane)) = self.enter(records.partition) else {
             return self.refuse_records(from, records);
         };
@@ -184,10 +178,7 @@ impl Engine {
         }
         absence.refused.insert((from, records.partition));
         let is_applying = absence.job.command.is_none() && absence.job.partition == records.partition;
-        Err(match self.node.cx.peers.level(from) >= Level::JOBS {
-            true => AppendError::Busy { is_applying },
-            false => AppendError::Unknown,
-        })
+        Err(AppendError::Busy { is_applying })
     }
 
     fn lend(&mut self, job: BusyLane, script: Option<ScriptInProgress>, work: Work) {
@@ -363,9 +354,7 @@ impl Engine {
         let mut resend_us = 0;
         for &(primary, partition) in &absence.refused {
             let peers = &mut self.node.cx.peers;
-            if peers.level(primary) >= Level::JOBS {
-                peers.send_control(primary, &Message::Resume { partition });
-            }
+            peers.send_control(primary, &Message::Resume { partition });
             let round_trip_us: u64 = peers.get(primary).map_or(0, |peer| peer.rtt_us);
             resend_us = resend_us.max(RESEND_US + 2 * round_trip_us.min(ROUND_TRIP_US_MAX));
         }

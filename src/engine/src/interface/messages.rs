@@ -93,8 +93,9 @@ impl Engine {
                     self.node.cx.peers.send(from, &Message::Published { number, receivers });
                 }
             }
+            // The previous release sends the second form while it has no cluster.
             Message::Subscribe(interest) | Message::SubscribeForBroadcast(interest) => {
-                clients.subscribe(cx, from, interest, matches!(message, Message::SubscribeForBroadcast(_)));
+                clients.subscribe(cx, from, interest);
                 clients.update_interest(cx, &self.node.surveys);
             }
             Message::Feed { header, items } => clients.handle_feed(cx, &ops.router, from, header, items),

@@ -6,7 +6,7 @@ use ringdove_commands::op::{LOADING, Lookup, Op, Submitted};
 use ringdove_core::clients::{ConnectionId, Pushes, Question, Tally};
 use ringdove_core::flow::Scope;
 use ringdove_core::forget::{ForgetError, Forgetting};
-use ringdove_core::ids::{Level, PartitionId, TableVersion};
+use ringdove_core::ids::{PartitionId, TableVersion};
 use ringdove_core::loss::{AcceptLossError, Loss};
 use ringdove_core::mutants::Mutation;
 use ringdove_core::outcome::RequestId;
@@ -49,10 +49,6 @@ impl Backend for EngineSink<'_> {
 
     fn partition_table(&self) -> &ringdove_core::table::Table {
         self.engine.table()
-    }
-
-    fn level(&self) -> Level {
-        self.engine.table().level
     }
 
     #[inline(always)]

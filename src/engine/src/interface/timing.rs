@@ -7,7 +7,6 @@ use super::{Admin, Engine};
 use crate::message::Message;
 use crate::node::Output;
 use crate::waiting::{ReplyTo, StepId};
-use ringdove_core::ids::Level;
 use ringdove_session::telemetry::Waits;
 
 impl Engine {
@@ -25,10 +24,8 @@ impl Engine {
                     }
                 }
             },
-            ReplyTo::Node(node, id) if cx.view.table.level >= Level::EXECUTION_TIMES => {
-                cx.peers.send(node, &Message::Executed { id, us });
-            }
-            ReplyTo::Node(..) | ReplyTo::Nobody => {}
+            ReplyTo::Node(node, id) => _ = cx.peers.send(node, &Message::Executed { id, us }),
+            ReplyTo::Nobody => {}
         }
     }
 

@@ -330,12 +330,6 @@ impl<'a> EngineView<'a> {
         self.node.joining.may_run_alone(&self.node.cx.view) && self.users_state().holds_commands()
     }
 
-    /// The level of the cluster that this node is in or has found, if the node has an ACL file and that level cannot
-    /// store users. The driver must then stop the node.
-    pub fn level_without_users(&self) -> Option<Level> {
-        self.node.catalog.level_without_users(self.table())
-    }
-
     /// The scripts that this node has received with EVAL.
     pub fn script_cache(&self) -> &'a ScriptCache {
         &self.node.catalog.cache

@@ -253,7 +253,7 @@ impl Engine {
         for (partition, should_pause) in node.ops.router.routes.reopen() {
             node.ops.park_deferred(&node.cx, partition);
             let has_departed = |it| node.ops.router.departures.includes(it);
-            for parked in node.ops.waiting.park_returned(partition, node.cx.view.me, &has_departed) {
+            for parked in node.ops.waiting.park_returned(partition, &has_departed) {
                 node.ops.expire_parked(&mut node.cx, &parked, WaitReason::Overtaken);
             }
             if !should_pause {

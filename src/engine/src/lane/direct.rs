@@ -8,7 +8,6 @@ use crate::partition::primary::Executed;
 use crate::waiting::ReplyTo;
 use ringdove_commands::command::Flags;
 use ringdove_commands::op::{Op, Submitted};
-use ringdove_core::ids::Level;
 use ringdove_core::mutants::Mutant;
 use ringdove_core::outcome::RequestId;
 use ringdove_core::time::Now;
@@ -69,7 +68,7 @@ impl Lane {
         }
         let (view, wait_us) = (&mut self.state.view, op.wait_us());
         if (self.gate.has_parked && !view.config.mutation.is(Mutant::LaneOvertakesParked))
-            || (wait_us > 0 && (self.gate.is_idle || view.table.level < Level::BLOCKING))
+            || (wait_us > 0 && self.gate.is_idle)
         {
             return None;
         }

@@ -12,7 +12,7 @@ use crate::waiting::{Parked, ReplyTo, WaitReason};
 use bytes::Bytes;
 use ringdove_commands::op::{EncodedOp, Op};
 use ringdove_core::flow::Withheld;
-use ringdove_core::ids::{Level, NodeId, PartitionId};
+use ringdove_core::ids::{NodeId, PartitionId};
 use ringdove_core::mutants::Mutant;
 use smallvec::SmallVec;
 use std::collections::VecDeque;
@@ -191,7 +191,7 @@ impl Lane {
 }
 
 fn report_execution(state: &mut LaneState, times: &mut ExecutionTimes, (node, id): (NodeId, u64), us: u64) {
-    if let Some(us) = times.add(us).filter(|_| state.view.table.level >= Level::EXECUTION_TIMES) {
+    if let Some(us) = times.add(us) {
         state.outbox.send_urgent(node, &Message::Executed { id, us });
     }
 }

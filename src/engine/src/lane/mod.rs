@@ -53,7 +53,7 @@ use crate::config::EngineConfig;
 use crate::context::LaneState;
 use crate::partition::{Partition, Role};
 use ringdove_core::database::DATABASES;
-use ringdove_core::ids::{Level, MapId, NodeId, PartitionId};
+use ringdove_core::ids::{MapId, NodeId, PartitionId};
 use ringdove_core::notifications::Classes;
 use ringdove_core::table::Table;
 use ringdove_session::MemoryPurposes;
@@ -189,18 +189,14 @@ impl Lane {
         let replicas_min: usize = self.state.view.replicas_min();
         let out_of_service = self.state.view.out_of_service;
         let before = self.state.view.set_table(table.clone());
-        // Skipped tables matter only below protocol level `STAND_INS`. From that level on, a primary lets no new
-        // replica complete until it has reattached the learners of earlier epochs.
         let is_next: bool = table.version == before.version.next();
-        let is_known: bool = is_next || before.level >= Level::STAND_INS;
-        self.state.may_have_missed_rebuilds = !is_known || before.incarnation != table.incarnation;
         self.state.may_have_been_down = !is_next || !table.is_live(self.state.view.me);
         self.state.outbox.incarnation = table.incarnation;
         if table.members.keys().any(|&node| !table.is_live(node) && before.is_live(node)) {
             self.state.snapshots.rest_for_failover(self.state.view.now.mono_us);
         }
 
-        let has_same_members: bool = before.level == table.level && before.members == table.members;
+        let has_same_members: bool = before.members == table.members;
         for partition in &mut self.partitions {
             let Some(assignment) = table.partitions.get(partition.id.index()) else { continue };
             let is_unchanged = before.incarnation == table.incarnation

@@ -21,11 +21,10 @@ use crate::context::{Deadline, NodeView};
 use crate::controller::Report;
 use crate::peers::Peers;
 use propagation::Propagation;
-use ringdove_commands::command::CommandError;
 use ringdove_commands::op::{Failure, Submitted, append_error};
 use ringdove_core::acl::User;
 use ringdove_core::catalog::{CatalogChange, CatalogRequest, Refusal};
-use ringdove_core::ids::{Level, NodeId, TableVersion};
+use ringdove_core::ids::{NodeId, TableVersion};
 use ringdove_core::outcome::{OpOutcome, RequestId, Unavailable};
 use ringdove_core::role::{ClusterRole, RoleChange};
 use ringdove_core::script::ScriptHash;
@@ -73,8 +72,6 @@ pub(crate) struct CatalogClient {
     last_number: u64,
     /// The users of this node's ACL file, if it has one.
     seeding: Option<Seeding>,
-    /// The level of a cluster that this node has not entered, because the cluster cannot store the users of the ACL file.
-    refused_level: Option<Level>,
     /// The role of a cluster whose writes are paused for a switch, and when the pause ends.
     switch: Option<(ClusterRole, u64)>,
     /// The host name that this node announces to Redis clients.
@@ -120,9 +117,6 @@ fn decide_locally(cx: &Context, change: &CatalogChange) -> Option<(TableVersion,
 
 /// The error reply for a change that the cluster cannot store.
 fn obstacle_to(view: &NodeView, change: &CatalogChange) -> Option<String> {
-    if view.table.level < Level::SCRIPTS {
-        return Some(CommandError::NeedsUpgrade("Scripts and functions", Level::SCRIPTS).to_string());
-    }
     let is_full = view.is_disk_full || view.is_raft_log_full || !view.full_disks.is_empty();
     let is_large = view.table.catalog.bytes() + change.bytes() > FULL_DISK_BYTES_MAX;
     (is_full && is_large && change.adds()).then(|| DISK_FULL.to_owned())
@@ -158,18 +152,6 @@ impl CatalogClient {
     /// Whether this node has an ACL file that the cluster of `table` has not received yet.
     pub(crate) fn awaits_seeding(&self, table: &Table) -> bool {
         self.seeding.as_ref().is_some_and(|seeding| !seeding.is_applied(table))
-    }
-
-    /// Returns whether this node may form or join a cluster at `level`, and records a refusal.
-    pub(crate) fn accepts_level(&mut self, level: Level) -> bool {
-        self.refused_level = Some(level).filter(|&level| self.has_acl_file() && level < Level::USERS);
-        self.refused_level.is_none()
-    }
-
-    /// The level of the cluster that this node is in or has found, if that level cannot store the ACL file's users.
-    pub(crate) fn level_without_users(&self, table: &Table) -> Option<Level> {
-        let level = if table.incarnation.0 == 0 { self.refused_level } else { Some(table.level) };
-        level.filter(|&level| self.has_acl_file() && level < Level::USERS)
     }
 
     /// Finds the script of an EVALSHA. A script from the cache is queued for the catalog. Returns `None` if this node

@@ -40,7 +40,7 @@ use feeds::{Feeds, Item};
 use inboxes::Inboxes;
 use monitors::Monitors;
 use ringdove_core::clients::{ConnectionId, Pushes, TrackingCounts};
-use ringdove_core::ids::{Level, NodeId};
+use ringdove_core::ids::NodeId;
 use ringdove_core::mutants::Mutant;
 use ringdove_session::{ClientRequest, OpId};
 use std::collections::BTreeSet;
@@ -217,15 +217,8 @@ impl Clients {
     }
 
     /// Handles a node's request to start or renew its subscription to this node's feed. The interest must be updated afterwards.
-    pub(crate) fn subscribe(
-        &mut self,
-        cx: &mut Context,
-
-        from: NodeId,
-        interest: Interest,
-        for_broadcast: bool,
-    ) {
-        self.feeds.subscribe(cx, from, interest, for_broadcast);
+    pub(crate) fn subscribe(&mut self, cx: &mut Context, from: NodeId, interest: Interest) {
+        self.feeds.subscribe(cx, from, interest);
     }
 
     /// Handles a message of another node's feed.
@@ -286,17 +279,10 @@ impl Clients {
         let present = Interest { writes: self.tracking.is_used(), commands: !self.monitors.is_empty() };
         // The clients that wait for a survey are about to begin.
         let local: Interest = present.and(surveys.interest());
-        let may_report_early: bool = cx.view.table.level < Level::COMMITTED_FEEDS;
-        let has_broadcast: bool =
-            may_report_early && (self.tracking.has_broadcast() || surveys.starts_broadcast());
-        self.subscriptions.renew(cx, local, has_broadcast);
-        let needed = (
-            local.and(self.feeds.interest()),
-            has_broadcast || (may_report_early && self.feeds.has_broadcast()),
-        );
-        if (cx.view.reported, cx.view.has_broadcast_clients) != needed {
-            let view = cx.view.edit();
-            (view.reported, view.has_broadcast_clients) = needed;
+        self.subscriptions.renew(cx, local);
+        let needed: Interest = local.and(self.feeds.interest());
+        if cx.view.reported != needed {
+            cx.view.edit().reported = needed;
         }
     }
 

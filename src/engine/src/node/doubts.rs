@@ -6,7 +6,6 @@
 
 use super::Context;
 use ringdove_commands::op::IN_DOUBT;
-use ringdove_core::ids::Level;
 use ringdove_core::mutants::Mutant;
 use ringdove_core::outcome::RequestId;
 use std::collections::BTreeMap;
@@ -27,7 +26,7 @@ impl Doubts {
     /// Tells a local client that its write is in doubt. If the write was executed, that was at least `age_us` ago.
     pub(crate) fn report(&mut self, cx: &mut Context, request_id: RequestId, age_us: u64) {
         let (table, config) = (&cx.view.table, &cx.view.config);
-        let has_readers: bool = table.level >= Level::REPLICA_READS && table.members.len() > 1;
+        let has_readers: bool = table.members.len() > 1;
         let delay_us: u64 = config.unknown_timeout().grant_us().saturating_sub(age_us);
         if delay_us == 0 || !has_readers || config.mutation.is(Mutant::ReportDoubtAtOnce) {
             return cx.queues.complete(request_id, IN_DOUBT.into());

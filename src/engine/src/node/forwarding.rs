@@ -10,11 +10,10 @@ use crate::router::tags::{ExpectedReply, Numbered, ReplyLengths, Tagging, Window
 use crate::router::{Forwarded, Router};
 use crate::waiting::{Parked, ReplyTo, StepId, Ticket, WaitReason};
 use ringdove_commands::command::Flags;
-use ringdove_commands::command::distributed::Request;
 use ringdove_commands::op::{Op, OwnedOp, ReplyBytes, append_error};
 use ringdove_commands::trailer::Origin;
 use ringdove_core::dedup::RequestTag;
-use ringdove_core::ids::{ChainId, Epoch, Level, PartitionId};
+use ringdove_core::ids::{ChainId, Epoch, PartitionId};
 use ringdove_core::limits::OPERATION_BYTES_MAX;
 use ringdove_core::mutants::Mutant;
 use ringdove_core::outcome::RequestId;
@@ -90,20 +89,11 @@ fn may_number_read(op: &Op<'_>) -> bool {
 
 /// Whether the node has to give an operation a tag, so that it can repeat the operation.
 #[inline]
-fn needs_tag(view: &NodeView, op: &Op<'_>, request_id: RequestId) -> bool {
+fn needs_tag(op: &Op<'_>, request_id: RequestId) -> bool {
     op.spec.is_write()
         && op.exactly_once.is_none()
         && !op.spec.flags.has(Flags::REPEATABLE)
         && StepId::of(request_id).is_none()
-        && (view.table.level >= Level::FORWARD_TAGS || runs_scripts(view, op))
-}
-
-#[cold]
-fn runs_scripts(view: &NodeView, op: &Op<'_>) -> bool {
-    let has_scripts = |words: &[&[u8]]| Request::parse(words, &view.table).is_ok_and(|it| it.has_scripts());
-    op.spec.flags.has(Flags::SCRIPT)
-        || (op.spec.flags.has(Flags::DISTRIBUTED)
-            && matches!(op.args, [_, b"RUN", _, words @ ..] if has_scripts(words)))
 }
 
 /// An operation that is about to be sent.
@@ -172,8 +162,7 @@ impl Candidate<'_> {
         }
         let reply: ExpectedReply =
             if op.spec.is_write() { lengths.expect(op.spec.name) } else { ExpectedReply::NONE };
-        let is_limited: bool =
-            view.table.level >= Level::FORWARD_TAGS && !view.config.mutation.is(Mutant::ExceedWindow);
+        let is_limited: bool = !view.config.mutation.is(Mutant::ExceedWindow);
         let (number, tag): (u64, RequestTag) = match known {
             Some(known) => known,
             None if is_limited && !route.windows.writes.has_room(reply) => return None,
@@ -196,11 +185,10 @@ impl Operations {
     ) -> Result<Admission, Unsent> {
         let (view, sink): (&NodeView, u64) = (&cx.view, request_id.sink);
         let Router { routes, departures, reply_lengths, .. } = &mut self.router;
-        let is_new: bool = needs_tag(view, op, request_id);
+        let is_new: bool = needs_tag(op, request_id);
         let resent: Option<u64> =
             op.exactly_once.and_then(|tag| Window::number_in(view, tag)).filter(|_| order == Order::Routed);
-        let may_chain: bool = view.table.level >= Level::KEPT_READS
-            && order == Order::Routed
+        let may_chain: bool = order == Order::Routed
             && !(is_relayed || op.is_cancellable || op.spec.flags.has(Flags::DISTRIBUTED));
         let candidate = Candidate { op, sink, order, is_relayed, is_new, resent, may_chain };
         let has_departed = || departures.includes(ReplyTo::Local(request_id));
@@ -321,24 +309,17 @@ impl Node {
         let Admission { tag, tagging, link, needs, may_be_needed } =
             ops.admit(cx, op, request_id, order, is_relayed)?;
         let mut encoded = OwnedOp::with_tag(op, tag, &cx.view.table.places);
-        if cx.view.table.level < Level::NO_TOUCH {
-            encoded.clear_no_touch();
-        }
         if encoded.encoded().0.len() + size_of_val(&needs.requests[..]) > OPERATION_BYTES_MAX {
             return Err(Unsent::TooLong);
         }
         encoded.set_relay(is_relayed);
-        if cx.view.table.level >= Level::FORWARD_TAGS {
-            let chain: Option<ChainId> = link.map(|link| {
-                let fresh = ChainId(cx.view.me.0 ^ next_random(&mut ops.router.next_id()));
-                ops.router.routes.route(partition).lines.join(request_id.sink, link, fresh)
-            });
-            let origin: Option<Origin> =
-                (cx.view.table.level >= Level::KEPT_READS).then(|| Origin::new(cx.view.me, request_id.sink));
-            encoded.add_trailer(epoch, origin, chain, &needs.requests);
-        }
+        let chain: Option<ChainId> = link.map(|link| {
+            let fresh = ChainId(cx.view.me.0 ^ next_random(&mut ops.router.next_id()));
+            ops.router.routes.route(partition).lines.join(request_id.sink, link, fresh)
+        });
+        encoded.add_trailer(epoch, Origin::new(cx.view.me, request_id.sink), chain, &needs.requests);
         let reply_to = ReplyTo::Local(request_id);
-        if op.spec.flags.has(Flags::SCRIPT) && cx.view.table.level >= Level::SCRIPT_READS {
+        if op.spec.flags.has(Flags::SCRIPT) {
             clients.await_reads(reply_to);
         }
         let has_table =

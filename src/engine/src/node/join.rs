@@ -712,7 +712,6 @@ impl Node {
             && !self.clock.time.awaits_answers(now.mono_us)
             && self.cx.view.table.incarnation.0 == 0
             && self.joining.may_form(now)
-            && self.catalog.accepts_level(self.cx.first_level())
         {
             let entropy = self.cx.process.random();
             self.form(now, Incarnation::first(entropy), settings, needed);
@@ -762,8 +761,7 @@ impl Node {
         if let Some(level) = level.filter(|&level| is_wary && level < Level::DEFAULT_DIRECTORIES) {
             return cx.queues.emit(Output::UnwantedDirectory(level));
         }
-        let may_ask: bool = !is_older
-            && level.is_some_and(|level| recovery.is_returning() || self.catalog.accepts_level(level));
+        let may_ask: bool = !is_older && level.is_some();
         for node in cx.process.choose_relays(members) {
             if may_ask && !joining.would_help_to_form(cluster) {
                 cx.peers.send_control(node, &join);

@@ -8,7 +8,7 @@ use crate::router::Forwarded;
 use crate::waiting::{Gone, Parked, ReplyTo, Ticket, WaitReason};
 use ringdove_commands::op::{EncodedOp, ReplyBytes};
 use ringdove_core::dedup::RETURNED;
-use ringdove_core::ids::{Epoch, Level, NodeId, PartitionId, TableVersion};
+use ringdove_core::ids::{Epoch, NodeId, PartitionId, TableVersion};
 use ringdove_core::mutants::Mutant;
 use ringdove_core::outcome::OpOutcome;
 use ringdove_core::pop_receipt::PopReceipt;
@@ -24,12 +24,6 @@ const ANSWERED_LATELY_US: u64 = 1_000_000;
 
 /// The table version that a relay puts in a `Stale` reply to say that it has no link to the primary.
 pub(crate) const NO_LINK: TableVersion = TableVersion(0);
-
-/// The error for a command that the primary's older build does not have.
-const NEEDS_UPGRADE: &[u8] =
-    b"-ERR This command is not available until all nodes of the cluster run ringdove 0.2.0 or later\r\n";
-const NEEDS_LATEST: &[u8] =
-    b"-ERR This command is not available until all nodes of the cluster run ringdove 0.4.0 or later\r\n";
 
 fn has_tag_of_node(forwarded: &Forwarded) -> bool {
     forwarded.op.encoded().tag().is_some_and(|tag| tag.is_of_node())
@@ -341,7 +335,7 @@ impl Operations {
                 if forwarded.ticket.is_some() {
                     self.router.routes.confirm(forwarded.partition(), cx.view.now.mono_us);
                     // A primary that lacks replicas returns the writes without effects that it has held back, and remains
-                    // the primary. Below level 6, they must not run after this one.
+                    // the primary. Those without a tag must not run after this one.
                     if self.router.routes.is_closed(forwarded.partition())
                         && from == forwarded.primary
                         && forwarded.op.encoded().writes()
@@ -350,12 +344,6 @@ impl Operations {
                     }
                 }
                 self.router.conclude(&forwarded, is_needed, Some(PopReceipt::strip(reply).len()));
-                // An earlier release calls an operation malformed if it does not know the command.
-                let reply: &[u8] = match cx.view.table.level {
-                    level if level >= Level::LOADS || reply != b"-ERR malformed operation\r\n" => reply,
-                    level if level < Level::SCRIPTS => NEEDS_UPGRADE,
-                    _ => NEEDS_LATEST,
-                };
                 match ReplyBytes::from_node(reply) {
                     reply if reply_to.is_put_back() => cx.queues.complete(request_id, reply),
                     // The client knows nothing of this node's tag.

@@ -90,9 +90,8 @@ pub(crate) struct Surveys {
 struct Askers {
     /// Pairs of a connection's sink and the number of its survey.
     numbers: BTreeSet<(u64, u64)>,
-    /// How many of the surveys start tracking, tracking with `BCAST`, and MONITOR.
+    /// How many of the surveys start tracking, and how many start MONITOR.
     tracking: isize,
-    broadcast: isize,
     monitoring: isize,
 }
 
@@ -114,10 +113,7 @@ impl Askers {
     fn count(&mut self, then: &Then, change: isize) {
         match then {
             Then::Reply => {}
-            Then::Track(options) => {
-                self.tracking += change;
-                self.broadcast += if options.prefixes.is_empty() { 0 } else { change };
-            }
+            Then::Track(_) => self.tracking += change,
             Then::Monitor => self.monitoring += change,
         }
     }
@@ -136,11 +132,6 @@ impl Surveys {
     /// The feeds that the connections with a question are about to need.
     pub(super) fn interest(&self) -> Interest {
         Interest { writes: self.askers.tracking > 0, commands: self.askers.monitoring > 0 }
-    }
-
-    /// Whether a connection is about to use `CLIENT TRACKING` with `BCAST`.
-    pub(super) fn starts_broadcast(&self) -> bool {
-        self.askers.broadcast > 0
     }
 
     /// Drops the questions of a connection that has been closed.

@@ -12,7 +12,7 @@ use super::{Partition, Replica, Role};
 use crate::context::LaneState;
 use crate::controller::{Report, Taken};
 use crate::journal::Item;
-use ringdove_core::ids::{Epoch, Level, Sequence, TableVersion};
+use ringdove_core::ids::{Sequence, TableVersion};
 use ringdove_core::mutants::Mutant;
 use ringdove_core::table::Assignment;
 
@@ -124,35 +124,11 @@ impl Partition {
     /// epoch changes.
     pub(super) fn carry_records_over(&mut self, lane: &mut LaneState, assignment: &Assignment) {
         let Some(&Replica { last, epoch, .. }) = self.continuable() else { return self.drop_staging(lane) };
-        let known: Option<Sequence> = assignment.shared_until(lane.view.table.level, epoch);
-        if known.is_none() && self.epoch == Epoch(0) {
-            // Below level 5, a primary commits nothing as long as the table lists the learner's ended process. The
-            // records may therefore serve a recovery, but no later attempt continues from them.
-            self.attachment.is_prefix = false;
-            return;
-        }
-        let shared_until: Option<Sequence> = known.or_else(|| self.log_shared_until(lane, assignment));
-        if shared_until.is_none_or(|shared_until| last > shared_until) {
-            self.give_up_records(lane, shared_until.unwrap_or(Sequence::MAX));
+        let shared_until: Sequence = assignment.shared_until(epoch);
+        if last > shared_until {
+            self.give_up_records(lane, shared_until);
             self.drop_staging(lane);
         }
-    }
-
-    /// The sequence up to which the current primary's log is known to equal the log of the primary in `assignment`, if
-    /// the table records no forks.
-    fn log_shared_until(&self, lane: &LaneState, assignment: &Assignment) -> Option<Sequence> {
-        if assignment.primary == self.primary && assignment.epoch == self.epoch.next() {
-            return Some(Sequence::MAX);
-        }
-        if lane.may_have_missed_rebuilds {
-            // The current primary's replica may have been rebuilt, so the table may describe a different replica.
-            return None;
-        }
-        if assignment.isr.contains(&self.primary) {
-            return Some(Sequence::MAX);
-        }
-        let listed = assignment.eligible.iter().filter(|eligible| eligible.node == self.primary);
-        listed.map(|eligible| eligible.shared_until).min()
     }
 
     /// Prevents later attempts from continuing from this learner's records. Records beyond `shared_until` were never
@@ -209,10 +185,7 @@ impl Partition {
     pub(crate) fn report_gap(&self, lane: &mut LaneState) {
         let table = &lane.view.table;
         let is_unnoted = |held: &Assignment| held.known_prefixes().next().is_some();
-        if self.has_gap()
-            && table.level >= Level::RETAINED_COPIES
-            && table.assignment(self.id).is_some_and(is_unnoted)
-        {
+        if self.has_gap() && table.assignment(self.id).is_some_and(is_unnoted) {
             lane.outbox.report(Report::Gap { partition: self.id, epoch: self.epoch });
         }
     }

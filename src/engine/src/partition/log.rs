@@ -25,15 +25,13 @@ pub struct GroupLimits {
     pub bytes: usize,
     /// An operation larger than this many bytes is split across several groups.
     pub together_bytes: usize,
-    /// Whether all receivers support operations that span several groups.
-    pub spans: bool,
 }
 
 /// Splits the records of `log` into groups, and leaves the log empty. `first` is the sequence of the first record.
 ///
 /// The [joined](RecordLog::join_last) records of one operation stay in one group, as does a write with its exactly-once
 /// reply. The exception is an operation that is too large for one group. Its groups are marked to
-/// [continue](Group::goes_on) in the next group, if all receivers support that.
+/// [continue](Group::goes_on) in the next group.
 fn take_groups(log: &mut RecordLog, first: Sequence, limits: GroupLimits) -> SmallVec<[Group; 1]> {
     let rest = Bytes::from(log.take_bytes());
     let boundaries = log.boundaries();
@@ -51,7 +49,7 @@ fn take_groups(log: &mut RecordLog, first: Sequence, limits: GroupLimits) -> Sma
             for boundary in inner {
                 splitter.count += 1;
                 if boundary.end - splitter.start >= part_bytes {
-                    splitter.cut(boundary.end, limits.spans);
+                    splitter.cut(boundary.end, true);
                 }
             }
             splitter.count += 1;
@@ -311,7 +309,7 @@ mod tests {
     use ringdove_core::ids::{ClientId, MapId, Version};
 
     const LIMITS: GroupLimits =
-        GroupLimits { count: usize::MAX, bytes: usize::MAX, together_bytes: usize::MAX, spans: true };
+        GroupLimits { count: usize::MAX, bytes: usize::MAX, together_bytes: usize::MAX };
 
     fn counts(groups: &[Group]) -> Vec<u32> {
         groups.iter().map(|group| group.count).collect()
@@ -397,7 +395,6 @@ mod tests {
         assert_eq!([10, 11].map(|reached| tail.between_operations(Sequence(reached)).0), [8, 11]);
         tail.trim(Sequence(11));
         assert_eq!((tail.spanned, tail.is_empty()), (0, true));
-        assert!(take(GroupLimits { spans: false, ..limits }).iter().all(|group| !group.goes_on));
     }
 
     /// Regression: an operation that fits into a group was split because of the records in front of it.

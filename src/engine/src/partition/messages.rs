@@ -2,8 +2,8 @@
 
 use super::Partition;
 use super::recovery::DeltaPart;
+use super::snapshot::Content;
 use super::snapshot::staging::Received;
-use super::snapshot::{Content, Fingerprint};
 use crate::context::LaneState;
 use crate::controller::Report;
 use crate::message::Message;
@@ -19,12 +19,10 @@ impl Partition {
                 let chunk = Received { number, as_of, content: Content::Entries, entries, dedup };
                 self.snapshot_chunk(lane, from, attempt, chunk, Some(crc));
             }
-            Message::Manifest { attempt, number, as_of, entries, .. }
-            | Message::DigestManifest { attempt, number, as_of, entries, .. }
+            Message::DigestManifest { attempt, number, as_of, entries, .. }
             | Message::Outline { attempt, number, as_of, outline: entries, .. } => {
                 let content: Content = match message {
-                    Message::Manifest { .. } => Content::Manifest(Fingerprint::Version),
-                    Message::DigestManifest { .. } => Content::Manifest(Fingerprint::Digest),
+                    Message::DigestManifest { .. } => Content::Manifest,
                     _ => Content::Outline,
                 };
                 let chunk = Received { number, as_of, content, entries, dedup: &[][..] };

@@ -84,7 +84,7 @@ pub(crate) use record_work::RecordWork;
 use recovery::{DeltaReceiver, DeltaSender, EarlyPart};
 use ringdove_core::dedup::DedupTable;
 use ringdove_core::hlc::Hlc;
-use ringdove_core::ids::{Epoch, Level, NodeId, PartitionId, Sequence, Version};
+use ringdove_core::ids::{Epoch, NodeId, PartitionId, Sequence, Version};
 use ringdove_core::mutants::Mutant;
 use ringdove_core::small_map::SmallMap;
 use ringdove_core::table::Assignment;
@@ -502,7 +502,7 @@ impl Partition {
         };
         // Nothing would free the cleared entries of leftovers.
         let is_useful: bool = !replica.shard.is_empty() && !replica.shard.has_trash();
-        if replica.is_ousted && replica.is_base(lane.view.table.level) && is_useful {
+        if replica.is_ousted && !replica.is_inconsistent && is_useful {
             lane.memory.keep_as_leftovers(self.id, std::mem::take(&mut replica.shard), lane.view.now.mono_us);
         }
         self.discard_replica(lane);
@@ -550,7 +550,7 @@ impl Partition {
         self.save_base(lane);
         if let Some(staging) = self.staging.take() {
             let shard: Shard = staging.replica.shard;
-            match staging.has_chunks && lane.view.table.level >= Level::OUTLINES {
+            match staging.has_chunks {
                 true => lane.memory.keep_as_leftovers(self.id, shard, lane.view.now.mono_us),
                 false => lane.free_lazily(shard),
             }

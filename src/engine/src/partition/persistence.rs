@@ -8,7 +8,7 @@ use super::{Partition, Replica, Role};
 use crate::context::{LaneState, SharedKey};
 use crate::journal::Item;
 use crate::message::Records;
-use ringdove_core::ids::{Level, PartitionId, Sequence};
+use ringdove_core::ids::{PartitionId, Sequence};
 use ringdove_store::record::{self, Effect};
 
 /// The destination key of each `Effect::Share` in `records`.
@@ -60,7 +60,8 @@ impl Partition {
         let (Some(journal), Some(replica)) = (&mut lane.journal, &mut self.replica) else { return };
         let commit: Sequence = if lane.view.replicas_min() > 1 { replica.commit } else { Sequence::MAX };
         let state = Some((commit, replica.housekeeping.last().max(commit)));
-        if lane.view.table.level >= Level::JOURNALED_COMMITS && replica.journaled_commit != state {
+        // The position depends on the settings of the cluster, so a restarted node keeps the stored one until it has a table.
+        if lane.view.table.incarnation.0 != 0 && replica.journaled_commit != state {
             replica.journaled_commit = state;
             let housekeeping: Vec<u8> = replica.housekeeping.encode(commit);
             journal.push(&Item::Commit { partition: self.id, commit, housekeeping: &housekeeping });
@@ -98,7 +99,7 @@ impl Partition {
         // old replica that was not read from the journal, because a replay might not yield exactly its entries.
         replica.kept.take_if(|_| self.replica.as_ref().is_none_or(|old| !(old.is_consumed && old.is_back)));
         // After `Replaced`, a replay falls back to the old replica if the journal ends before the new one does.
-        let keeps_old: bool = self.replica.is_some() && lane.view.table.level >= Level::JOURNALED_COMMITS;
+        let keeps_old: bool = self.replica.is_some();
         if let Some(old) = self.replica.take() {
             lane.free_lazily(old.shard);
         }

@@ -25,7 +25,7 @@ use crate::context::{LaneState, NodeView, move_reply};
 use crate::message::{Message, Use};
 use ringdove_commands::command::{self, Flags, Request, Sources};
 use ringdove_commands::op::{Op, ReplyBytes};
-use ringdove_core::ids::{Level, MapId, NodeId, PartitionId, Sequence};
+use ringdove_core::ids::{MapId, NodeId, PartitionId, Sequence};
 use ringdove_core::key::KeyRef;
 use ringdove_core::key_spec::KeySpec;
 use ringdove_core::mutants::Mutant;
@@ -77,7 +77,7 @@ pub(super) struct Progress {
 /// The followers that may answer reads of a partition under `table`. While there are eligible replicas, a recovery could
 /// choose a primary that has given no grant.
 fn readers(table: &Table, id: PartitionId) -> impl Iterator<Item = NodeId> + '_ {
-    let has_readers = |held: &&Assignment| table.level >= Level::REPLICA_READS && held.eligible.is_empty();
+    let has_readers = |held: &&Assignment| held.eligible.is_empty();
     let is_up =
         |node: &NodeId| table.members.get(node).is_some_and(|member| member.status == MemberStatus::Up);
     let held = table.partitions.get(id.index()).map(|held| &**held).filter(has_readers);
@@ -154,7 +154,7 @@ impl Partition {
     /// Remembers the followers that may still answer reads under the table `before`, which the lane has just replaced.
     pub(crate) fn note_readers(&mut self, lane: &LaneState, before: &Table) {
         let (id, table): (PartitionId, &Table) = (self.id, &lane.view.table);
-        if lane.view.config.mutation.is(Mutant::ForgetReaders) || table.level < Level::REPLICA_READS {
+        if lane.view.config.mutation.is(Mutant::ForgetReaders) {
             return;
         }
         let has_no_new_replica: bool = before.incarnation == table.incarnation
@@ -265,8 +265,7 @@ impl Partition {
             true => now_ms,
             false => now_ms.max(replica.hlc.last().wall_ms()) + EXPIRY_MARGIN_MS,
         };
-        let is_sampled: bool = lane.stats.replica_reads.is_multiple_of(Use::PER_SAMPLE)
-            && lane.view.table.level >= Level::SAMPLED_USES;
+        let is_sampled: bool = lane.stats.replica_reads.is_multiple_of(Use::PER_SAMPLE);
         let mut unreported: SmallVec<[(KeyRef<'_>, bool); 2]> = SmallVec::new();
         let mut first: Option<KeyRef<'_>> = None;
         let mut sequence: Sequence = earlier.map_or(Sequence(0), |earlier| earlier.sequence);
@@ -289,10 +288,6 @@ impl Partition {
         }
         let (first, start): (KeyRef<'_>, usize) = (first?, out.len());
         let must_wait: bool = sequence > replica.commit && !mutation.is(Mutant::ReplicaReadsUncommitted);
-        // An earlier build would announce the commit later than it answers the read.
-        if must_wait && lane.view.table.level < Level::HELD_READS {
-            return None;
-        }
 
         let is_plain: bool =
             op.spec.flags.has(Flags::PLAIN_READ) && read_string(replica, lane, op, &first, out);

@@ -106,7 +106,7 @@ impl Partition {
             (Some(held), Some(replica))
                 if held.eligible.iter().any(|eligible| lane.view.is_own(eligible.node)) =>
             {
-                held.prefix_until(table.level, replica.epoch, |node| lane.view.is_own(node))
+                held.prefix_until(replica.epoch, |node| lane.view.is_own(node))
             }
             _ => Sequence(0),
         }

@@ -45,7 +45,6 @@ pub mod staging;
 #[cfg(test)]
 mod string_tests;
 
-pub use base::Fingerprint;
 pub(crate) use room::Growth;
 pub use sender::SnapshotSender;
 pub use source::Content;

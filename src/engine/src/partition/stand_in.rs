@@ -12,8 +12,7 @@
 //! 2. A new attempt to attach the learner continues from the records that the learner has (`attachment.rs`).
 //! 3. While there are eligible replicas, the primary commits nothing without a learner that it is attaching again.
 //!    So the attempt never begins beyond the learner's last record (`Followers::commit_limit`).
-//! 4. A learner that has to drop records asks for its snapshot at once. Builds before level 4 drop their records
-//!    silently, so below that level the primary defers only the first attempt.
+//! 4. A learner that has to drop records asks for its snapshot at once.
 
 use ringdove_core::ids::NodeId;
 use ringdove_core::table::Assignment;

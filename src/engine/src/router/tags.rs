@@ -14,7 +14,7 @@ use crate::context::NodeView;
 use ringdove_core::dedup::{
     LARGE_REPLY_BYTES_MAX, NODE_READS_FROM, NODE_REQUESTS_FROM, REPLY_BYTES_MAX, RequestTag, WINDOW_MAX,
 };
-use ringdove_core::ids::{ClientId, Level, PartitionId};
+use ringdove_core::ids::{ClientId, PartitionId};
 use ringdove_core::random::next_random;
 use std::collections::VecDeque;
 
@@ -58,10 +58,14 @@ impl Numbered {
 
 #[inline]
 fn tag(view: &NodeView, client: ClientId, number: u64, acknowledged_below: u64) -> RequestTag {
-    let first: u64 = if view.table.level >= Level::FORWARD_TAGS { NODE_REQUESTS_FROM } else { 0 };
     // A retry carries the same tag, so the tag states the highest possible age.
     let age_ms = (view.config.op_timeout_us / 1_000) as u32;
-    RequestTag { client, request: first + number, acknowledged_below: first + acknowledged_below, age_ms }
+    RequestTag {
+        client,
+        request: NODE_REQUESTS_FROM + number,
+        acknowledged_below: NODE_REQUESTS_FROM + acknowledged_below,
+        age_ms,
+    }
 }
 
 /// The numbered operations that are in flight to one partition.

@@ -1,6 +1,5 @@
 //! The reasons for which an operation waits.
 
-use ringdove_core::ids::Level;
 use ringdove_core::outcome::Unavailable;
 
 /// Defines [`WaitReason`] from one row per variant: its name for metrics, and the cause that `TRYAGAIN` states.
@@ -67,6 +66,7 @@ reasons! {
     Job "job" "A long command is running in this partition, or in one that shares its lane",
     Overload "overload" "Too many requests are waiting at the node",
     Catalog "catalog" "The primary lacks the latest scripts, functions or users",
+    // No operation waits for this reason. It keeps the positions of the later ones.
     Level "level" "The primary has not reached the cluster's level yet",
     Order "order" "Earlier commands on the partition are still waiting",
     Cancelled "cancelled" "The command was cancelled",
@@ -94,12 +94,12 @@ impl WaitReason {
     }
 
     /// The bytes that follow [`ForwardOutcome::Expired`](crate::message::ForwardOutcome::Expired) in a reply.
-    pub fn encode(self, level: Level) -> Vec<u8> {
-        if level >= Level::WAIT_REASONS { vec![self as u8] } else { Vec::new() }
+    pub fn encode(self) -> Vec<u8> {
+        vec![self as u8]
     }
 
-    /// The reason of a refusal by another node. `detail` is the result of [`WaitReason::encode`], unless that node has an
-    /// earlier or a later build.
+    /// The reason of a refusal by another node. `detail` is the result of [`WaitReason::encode`]. It is empty if that node runs
+    /// the previous release and has no cluster, and may name an unknown reason if that node has a later build.
     pub fn decode(kind: Unavailable, detail: &[u8]) -> WaitReason {
         let named = detail.first().and_then(|&position| WaitReason::ALL.get(usize::from(position)));
         named.copied().filter(|reason| reason.unavailable() == kind).unwrap_or(match kind {
@@ -117,9 +117,9 @@ mod tests {
     #[test]
     fn a_reason_survives_a_reply_and_bad_details_are_ignored() {
         for &reason in WaitReason::ALL {
-            assert_eq!(WaitReason::decode(reason.unavailable(), &reason.encode(Level::NEWEST)), reason);
+            assert_eq!(WaitReason::decode(reason.unavailable(), &reason.encode()), reason);
         }
-        for detail in [&[][..], &[255], &WaitReason::NoPrimary.encode(Level::NEWEST)] {
+        for detail in [&[][..], &[255], &WaitReason::NoPrimary.encode()] {
             assert_eq!(WaitReason::decode(Unavailable::TryAgain, detail), WaitReason::Unspecified);
         }
     }

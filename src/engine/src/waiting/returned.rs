@@ -5,48 +5,35 @@
 //!
 //! For a read, the invariant holds because such a write waits for the read's reply or records it (`router/lines.rs`), unless
 //! its client has gone, in which case the read is refused here. For a write
-//! with a tag of level 6, the primary keeps it (`partition/primary/retries.rs`). And the Rust client, which tags its own writes,
-//! promises no order. Below level 6, the primary only keeps the order among the scripts that this node has tagged and that
-//! may have run. Any other write is then refused if a later write of its connection may have run.
+//! that this node has tagged, the primary keeps the invariant (`partition/primary/retries.rs`). The Rust client, which tags its own
+//! writes, promises no order. A write without a tag, such as an idempotent one, is refused here if a later write of its connection
+//! may have run.
 
 use super::{Parked, Queue, ReplyTo, Ticket};
-use ringdove_core::ids::NodeId;
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
 /// The operations of one partition that are to be sent again, and the writes that they must not follow.
 #[derive(Debug, Default)]
 pub(super) struct Returned {
     /// The place of an operation is its ticket.
     pub operations: Queue,
-    /// For each connection, its last write that may have run and is not repeated.
+    /// For each connection, its last write that may have run.
     pub writes: BTreeMap<u64, Ticket>,
 }
 
 impl Returned {
     /// Divides the operations into those that may be repeated and those that may not, each beginning with the latest.
-    pub fn divide(
-        mut self,
-        me: NodeId,
-        has_departed: &dyn Fn(ReplyTo) -> bool,
-    ) -> (Vec<Parked>, Vec<Parked>) {
+    pub fn divide(mut self, has_departed: &dyn Fn(ReplyTo) -> bool) -> (Vec<Parked>, Vec<Parked>) {
         let (mut repeated, mut overtaken) = (Vec::new(), Vec::new());
-        let mut with_later_script: BTreeSet<u64> = BTreeSet::new();
         for (place, parked) in self.operations.into_operations().into_iter().rev() {
             let ticket = Ticket(place.0);
             let (op, ReplyTo::Local(request_id)) = (parked.op.encoded(), parked.reply_to) else { continue };
             let sink: u64 = request_id.sink;
             let has_later_write: bool = self.writes.get(&sink).is_some_and(|&write| write > ticket);
-            let has_later_script: bool = with_later_script.contains(&sink);
-            let is_overtaken: bool = match op.tag().filter(|tag| !tag.is_of_read()) {
-                Some(tag) if tag.is_of_node() || tag.client.0 != me.0 => false,
-                Some(_) => has_later_write || (has_later_script && !op.may_have_run()),
-                None => {
-                    (op.writes() || has_departed(parked.reply_to)) && (has_later_write || has_later_script)
-                }
-            };
-            if op.may_have_run() && op.tag().is_some() && !is_overtaken {
-                with_later_script.insert(sink);
-            } else if op.may_have_run() {
+            let has_write_tag: bool = op.tag().is_some_and(|tag| !tag.is_of_read());
+            let is_overtaken: bool =
+                has_later_write && !has_write_tag && (op.writes() || has_departed(parked.reply_to));
+            if op.may_have_run() {
                 self.writes.entry(sink).and_modify(|write| *write = ticket.max(*write)).or_insert(ticket);
             }
             if is_overtaken { overtaken.push(parked) } else { repeated.push(parked) }
@@ -61,29 +48,31 @@ mod tests {
     use crate::waiting::{Place, WaitReason};
     use ringdove_commands::command::distributed::SPEC;
     use ringdove_commands::op::{Op, OwnedOp};
-    use ringdove_core::dedup::RequestTag;
+    use ringdove_core::dedup::{NODE_REQUESTS_FROM, RequestTag};
     use ringdove_core::ids::{ClientId, MapId, PartitionId};
     use ringdove_core::outcome::RequestId;
     use ringdove_core::resp::Proto;
 
-    /// The first of two tagged writes has come back without running. The link was lost while the second was in flight.
+    /// The first of two writes has come back without running. The link was lost while the second was in flight.
     #[test]
-    fn a_script_that_has_not_run_is_not_repeated_after_a_later_one_that_may_have() {
-        for (first_may_have_run, repeated_count) in [(false, 1), (true, 2)] {
+    fn only_a_tagged_write_is_repeated_after_a_later_one_that_may_have_run() {
+        for (is_first_tagged, repeated_count) in [(false, 1), (true, 2)] {
             let mut returned = Returned::default();
-            for (request, may_have_run) in [(0, first_may_have_run), (1, true)] {
+            for (number, is_tagged, may_have_run) in [(0, is_first_tagged, false), (1, true, true)] {
                 let args: &[&[u8]] = &[b"RD.TX", b"RUN"];
+                let request: u64 = NODE_REQUESTS_FROM + number;
                 let tag = RequestTag { client: ClientId(1), request, acknowledged_below: 0, age_ms: 0 };
                 let op = Op::new(SPEC, PartitionId(0), MapId(0), Proto::Resp3, args);
-                let mut op = OwnedOp::new(&Op { exactly_once: Some(tag), ..op }, &Default::default());
+                let mut op =
+                    OwnedOp::new(&Op { exactly_once: is_tagged.then_some(tag), ..op }, &Default::default());
                 if may_have_run {
                     op.set_may_have_run();
                 }
-                let reply_to = ReplyTo::Local(RequestId { sink: 1, number: request });
+                let reply_to = ReplyTo::Local(RequestId { sink: 1, number });
                 let parked = Parked::new(reply_to, op, 0, WaitReason::Rerouting, 0);
-                returned.operations.insert(Place(request), parked);
+                returned.operations.insert(Place(number), parked);
             }
-            let (repeated, overtaken) = returned.divide(NodeId(1), &|_| false);
+            let (repeated, overtaken) = returned.divide(&|_| false);
             assert_eq!((repeated.len(), overtaken.len()), (repeated_count, 2 - repeated_count));
         }
     }

@@ -21,7 +21,7 @@ use ringdove_commands::op::{Lookup, Op, ReplyBytes, Submitted};
 use ringdove_core::clients::{ConnectionId, Pushes};
 use ringdove_core::flow::Scope;
 use ringdove_core::forget::{ForgetError, Forgetting};
-use ringdove_core::ids::{Incarnation, Level, PartitionId, TableVersion};
+use ringdove_core::ids::{Incarnation, PartitionId, TableVersion};
 use ringdove_core::loss::{AcceptLossError, Loss};
 use ringdove_core::mutants::Mutation;
 use ringdove_core::outcome::{OpOutcome, RequestId, Unavailable};
@@ -336,10 +336,6 @@ impl Backend for Access<'_> {
 
     fn partition_table(&self) -> &Table {
         self.table()
-    }
-
-    fn level(&self) -> Level {
-        self.table().level
     }
 
     #[inline(always)]

@@ -308,8 +308,7 @@ impl RecoveryRound {
         let eligible = assignment.eligible.iter().filter_map(|eligible| {
             let node: NodeId = offline.holder(eligible.node).filter(|&node| counts(node))?;
             let (epoch, last) = self.replica_of(offline, node)?;
-            let until: Sequence =
-                assignment.prefix_until(table.level, epoch, |it| offline.holder(it) == Some(node));
+            let until: Sequence = assignment.prefix_until(epoch, |it| offline.holder(it) == Some(node));
             // Below level 5, a primary that returns with its data directory commits its whole log at once, including
             // records that the absent replicas may never have received.
             let has_store: bool = node != eligible.node || table.has_store(node);

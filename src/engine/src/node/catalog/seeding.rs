@@ -3,7 +3,7 @@
 use crate::context::NodeView;
 use ringdove_core::acl::{DEFAULT_USER, User};
 use ringdove_core::catalog::{CatalogChange, UserChange};
-use ringdove_core::ids::{Incarnation, Level};
+use ringdove_core::ids::Incarnation;
 use ringdove_core::table::Table;
 use std::sync::Arc;
 
@@ -46,10 +46,7 @@ impl Seeding {
             return;
         }
         self.applied_in = None;
-        if table.incarnation.0 == 0
-            || table.level < Level::USERS
-            || !table.catalog.is_seeded_with(&self.users)
-        {
+        if table.incarnation.0 == 0 || !table.catalog.is_seeded_with(&self.users) {
             return;
         }
         self.applied_in = Some(table.incarnation);
@@ -73,7 +70,7 @@ impl Seeding {
     /// Returns the change that applies the file, if an attempt is due.
     pub(super) fn take_due(&mut self, view: &NodeView) -> Option<CatalogChange> {
         let table = &view.table;
-        let may_change = table.has_begun() && table.level >= Level::USERS && view.is_member();
+        let may_change = table.has_begun() && view.is_member();
         if self.is_applied(table) || !may_change || view.now.mono_us < self.repeat_at_us {
             return None;
         }

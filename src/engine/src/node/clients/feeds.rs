@@ -7,7 +7,7 @@ use crate::message::{FeedHeader, Interest, Message};
 use crate::node::Context;
 use crate::waiting::ReplyTo;
 use ringdove_core::clients::ConnectionId;
-use ringdove_core::ids::{Epoch, Level, NodeId, PartitionId};
+use ringdove_core::ids::{Epoch, NodeId, PartitionId};
 use ringdove_core::mutants::Mutant;
 use ringdove_core::small_map::SmallMap;
 use serde::{Deserialize, Serialize};
@@ -31,7 +31,7 @@ pub(super) enum Item<'a> {
     /// An invalidation of one key or of all keys, which a client has redirected to a connection of the subscriber.
     Redirected(ConnectionId, #[serde(borrow)] Option<&'a [u8]>),
     /// The keys that the scripts of an operation have read. Only the node that has forwarded the operation receives this
-    /// item, from [`Level::SCRIPT_READS`] on.
+    /// item.
     Read { partition: PartitionId, epoch: Epoch, keys: Vec<&'a [u8]>, forward_id: u64 },
     /// A key has changed, which this connection of the subscriber learns from the reply to its transaction.
     Committed { partition: PartitionId, key: &'a [u8], writer: ConnectionId },
@@ -47,8 +47,6 @@ impl Item<'_> {
 #[derive(Default)]
 struct Feed {
     interest: Interest,
-    /// Whether the subscriber has clients that use `BCAST`.
-    for_broadcast: bool,
     until_us: u64,
     sent_us: u64,
     number: u64,
@@ -89,15 +87,9 @@ impl Feeds {
         self.0.values().fold(Interest::default(), |all, feed| all.and(feed.interest))
     }
 
-    /// Whether any subscriber has clients that use `BCAST`.
-    pub fn has_broadcast(&self) -> bool {
-        self.0.values().any(|feed| feed.for_broadcast && feed.interest.writes)
-    }
-
     /// Starts, renews or ends a subscription. A first message confirms the subscription at once.
-    pub fn subscribe(&mut self, cx: &mut Context, node: NodeId, interest: Interest, for_broadcast: bool) {
+    pub fn subscribe(&mut self, cx: &mut Context, node: NodeId, interest: Interest) {
         let feed = self.0.entry(node).or_default();
-        feed.for_broadcast = for_broadcast;
         feed.set_interest(interest);
         feed.until_us = cx.view.now.mono_us + SUBSCRIPTION_US;
         feed.send(cx, node, &[], false);
@@ -128,7 +120,7 @@ impl Feeds {
                         epoch,
                         keys: Some(ref keys),
                         by: ReplyTo::Node(sender, forward_id),
-                    } if writes && sender == node && cx.view.table.level >= Level::SCRIPT_READS => {
+                    } if writes && sender == node => {
                         let keys = keys.iter().map(|key| &**key).collect();
                         Item::Read { partition, epoch, keys, forward_id }.append_to(&mut items);
                     }

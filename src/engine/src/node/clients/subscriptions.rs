@@ -3,7 +3,7 @@
 use crate::context::{Deadline, NodeView};
 use crate::message::{FeedHeader, Interest, Message};
 use crate::node::Context;
-use ringdove_core::ids::{Level, NodeId};
+use ringdove_core::ids::NodeId;
 use ringdove_core::small_map::SmallMap;
 
 /// A feed that has been silent for this long counts as broken.
@@ -16,8 +16,8 @@ const RETRY_US: u64 = 100_000;
 /// The feed of one node.
 #[derive(Default)]
 struct Subscription {
-    /// The latest request, and whether it was for clients that use `BCAST`.
-    requested: (Interest, bool),
+    /// The latest request.
+    requested: Interest,
     requested_us: u64,
     /// The time until which the feed counts as working. It is 0 while the feed lacks writes.
     heard_until_us: u64,
@@ -54,22 +54,17 @@ impl Subscriptions {
     }
 
     /// Sends `interest` to each linked node that does not know it yet, or whose subscription is due for renewal.
-    pub fn renew(&mut self, cx: &mut Context, interest: Interest, has_broadcast: bool) {
+    pub fn renew(&mut self, cx: &mut Context, interest: Interest) {
         self.interest = interest;
         self.of_nodes.retain(|&node, _| cx.peers.get(node).is_some());
-        let linked = cx.peers.links().filter(|(node, _)| cx.peers.level(*node) >= Level::FEEDS);
-        for node in linked.map(|(node, _)| node).collect::<Vec<NodeId>>() {
+        for node in cx.peers.links().map(|(node, _)| node).collect::<Vec<NodeId>>() {
             let period_us =
                 if interest.writes && !self.hears(&cx.view, node) { RETRY_US } else { RENEWAL_US };
             let subscription = self.of_nodes.entry(node).or_default();
             let is_due = !interest.is_none() && cx.view.now.mono_us >= subscription.requested_us + period_us;
-            let for_broadcast: bool = has_broadcast && cx.peers.level(node) >= Level::REPLICA_READS;
-            if is_due || subscription.requested != (interest, for_broadcast) {
-                (subscription.requested, subscription.requested_us) =
-                    ((interest, for_broadcast), cx.view.now.mono_us);
-                let subscribe =
-                    if for_broadcast { Message::SubscribeForBroadcast } else { Message::Subscribe };
-                cx.peers.send(node, &subscribe(interest));
+            if is_due || subscription.requested != interest {
+                (subscription.requested, subscription.requested_us) = (interest, cx.view.now.mono_us);
+                cx.peers.send(node, &Message::Subscribe(interest));
             }
         }
     }

@@ -6,7 +6,7 @@ use super::subscriptions::SILENCE_US;
 use crate::context::NodeView;
 use ringdove_core::clients::{ConnectionId, TrackingCounts, TrackingMode, TrackingOptions};
 use ringdove_core::database::DatabaseMaps;
-use ringdove_core::ids::{Epoch, Incarnation, Level, NodeId, PartitionId};
+use ringdove_core::ids::{Epoch, Incarnation, NodeId, PartitionId};
 use ringdove_core::mutants::Mutant;
 use ringdove_core::small_map::SmallMap;
 use ringdove_core::table::Table;
@@ -86,11 +86,6 @@ impl Tracking {
     /// Whether this node needs the feeds of other nodes.
     pub fn is_used(&self) -> bool {
         !self.clients.is_empty() || !self.targets.is_empty()
-    }
-
-    /// Whether a client of this node uses `BCAST`.
-    pub fn has_broadcast(&self) -> bool {
-        !self.prefixes.is_empty()
     }
 
     pub fn counts(&self) -> TrackingCounts {
@@ -316,14 +311,7 @@ impl Tracking {
         self.uncover_partitions(interrupted.collect());
         // A broadcast client may fill its cache through other connections, even at other nodes. So its cache is emptied
         // again and again while writes may be missed, and once more when they no longer are.
-        // At level 5, a follower without a working feed may not know of such a client, and answer its reads.
-        let has_unaware_follower = || {
-            let mut in_sync = table.partitions.iter().flat_map(|owned| &owned.isr);
-            (Level::REPLICA_READS..Level::COMMITTED_FEEDS).contains(&table.level)
-                && self.has_broadcast()
-                && !in_sync.all(|&node| is_covered(node))
-        };
-        let (now_us, has_gap) = (view.now.mono_us, coverage.contains(&None) || has_unaware_follower());
+        let (now_us, has_gap) = (view.now.mono_us, coverage.contains(&None));
         if self.flush_at_us.take_if(|at_us| !has_gap || now_us >= *at_us).is_some() {
             self.invalidate_broadcast_clients();
         }

@@ -16,7 +16,7 @@ use crate::context::Deadline;
 use crate::message::{MembersDigest, Message, TopicsLease, TopicsUpdate};
 use crate::node::{Context, SharedView, WorkQueues};
 use crate::peers::Peers;
-use ringdove_core::ids::{Level, NodeId};
+use ringdove_core::ids::NodeId;
 use ringdove_core::outcome::RequestId;
 use ringdove_core::pubsub::{COPY_LEASE_US, Registry, TOPICS_BYTES_MAX, Topics, TopicsCopy, TopicsVersion};
 use ringdove_core::small_map::SmallMap;
@@ -267,11 +267,8 @@ impl TopicSharing {
         }
     }
 
-    /// Asks a node for a lease, if its build grants any.
+    /// Asks a node for a lease.
     fn ask(&mut self, peers: &mut Peers, now_us: u64, node: NodeId, leasing: Leasing<'_>) {
-        if peers.level(node) < Level::TOPICS {
-            return;
-        }
         let new = || Source {
             has_gap: true,
             first_asked_us: now_us,

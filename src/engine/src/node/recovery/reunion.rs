@@ -114,9 +114,8 @@ impl Node {
         let level: Level = self.cx.view.config.peers.level_min;
         self.join_log(incarnation, former.level.max(level));
         let is_own = |node: &NodeId| self.directories.processes().contains(node);
-        let mut members =
-            former.members.keys().filter(|&&node| former.requires_majority() || former.is_live(node));
-        let is_alone = members.all(is_own)
+        let counts = |node: &&NodeId| former.requires_majority() || former.is_live(**node);
+        let is_alone = former.members.keys().filter(counts).all(is_own)
             && former.partitions.iter().all(|held| held.epoch.0 == 0 || held.isr.iter().any(is_own));
         for change in earlier::raising(&former, level) {
             former.apply_change(&change);

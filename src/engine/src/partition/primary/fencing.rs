@@ -1,12 +1,12 @@
 //! How a primary makes sure that its epoch is current, and that its partition has not been recovered from an eligible replica.
 //!
-//! Such a recovery needs a promise from every listed learner and, from level 5 on, from a majority of the voters. A node
+//! Such a recovery needs a promise from every listed learner and from a majority of the voters. A node
 //! that has promised a later epoch grants no further lease. The lease of one attached learner therefore rules a recovery
 //! out, and so do the leases of a majority of the voters.
 
 use super::{Context, Followers};
 use crate::context::{LaneState, ReleaseCondition};
-use ringdove_core::ids::{Level, NodeId};
+use ringdove_core::ids::NodeId;
 
 /// The fence rounds, in which the followers confirm that the epoch is still current. A fenced read relies on them instead
 /// of leases, and waits for the round that the next flush sends.
@@ -102,18 +102,14 @@ impl Followers {
     /// Whether leases rule out a recovery, given those of the attached followers.
     #[cold]
     pub(super) fn is_leased_against_recovery(&self, lane: &LaneState) -> bool {
-        let now_us: u64 = lane.view.now.mono_us;
-        match lane.view.table.level >= Level::RETAINED_COPIES {
-            true => self.has_attached_learner() || is_leased_by_voters(lane, now_us),
-            false => self.iter().all(|follower| now_us < lane.peers.lease_until_us(follower.node)),
-        }
+        self.has_attached_learner() || is_leased_by_voters(lane, lane.view.now.mono_us)
     }
 
     /// Asks the voters to confirm the latest round, and notes their answers. A lease that was granted for a later
     /// heartbeat is a confirmation, whatever the rates of the clocks are.
     pub(super) fn poll_voters(&mut self, lane: &mut LaneState, has_waiters: bool) {
         let table = &lane.view.table;
-        if !self.is_replaceable() || self.has_attached_learner() || table.level < Level::RETAINED_COPIES {
+        if !self.is_replaceable() || self.has_attached_learner() {
             return;
         }
         if let Some((round, asked_us)) = self.fence.asked

@@ -4,7 +4,7 @@ use super::fencing::Fence;
 use super::{Context, Follower, OldLease, Stage};
 use crate::context::LaneState;
 use crate::partition::Replica;
-use ringdove_core::ids::{Level, NodeId, Sequence};
+use ringdove_core::ids::{NodeId, Sequence};
 use ringdove_core::mutants::Mutant;
 use ringdove_core::table::Assignment;
 use ringdove_store::record::RecordLog;
@@ -45,10 +45,6 @@ impl DerefMut for Followers {
 }
 
 impl Followers {
-    pub(super) fn new(inherited: Sequence) -> Followers {
-        Followers { inherited, ..Followers::default() }
-    }
-
     /// The followers that acknowledge writes.
     #[inline(always)]
     pub(super) fn attached(&self) -> impl Iterator<Item = &Follower> {
@@ -170,9 +166,7 @@ impl Followers {
     ) {
         self.is_replaceable = !assignment.eligible.is_empty();
         self.has_gap &= self.is_replaceable;
-        if cx.lane.view.table.level >= Level::RETAINED_COPIES {
-            self.inherited = assignment.committable_alone().max(handed_over);
-        }
+        self.inherited = assignment.committable_alone().max(handed_over);
         self.old_leases = old_leases;
         // An earlier primary that is in sync stops serving reads by the time it acknowledges a write in this epoch.
         self.old_leases.iter_mut().for_each(|it| it.in_sync = assignment.isr.contains(&it.node));

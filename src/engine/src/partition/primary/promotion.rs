@@ -4,7 +4,7 @@
 use super::observers::Freezer;
 use super::sharing::Shared;
 use super::syncs::Syncs;
-use super::{Context, Follower, Followers, Primary};
+use super::{Context, Follower, Primary};
 use crate::context::LaneState;
 use crate::partition::{Partition, Role};
 use crate::waiting::WaitReason;
@@ -28,8 +28,6 @@ impl Partition {
             replica.note_divergence(before, replica.last);
         }
         let mut primary = Primary {
-            // Below level 5, the table forgets the eligible replicas of a stalled primary, so no recovery contradicts a commit.
-            followers: Followers::new(replica.last),
             handed_over: if follows_handover { replica.last } else { Sequence(0) },
             began_with: (self.epoch, replica.last, replica.shard.digest()),
             ..Primary::default()

@@ -17,7 +17,6 @@ use crate::waiting::{ReplyTo, WaitReason};
 use ringdove_commands::command::Flags;
 use ringdove_commands::op::{FORGOTTEN, Op, ReplyBytes};
 use ringdove_core::dedup::{DedupTable, DedupUpdate, REPLY_BYTES_MAX, RETURNED, RequestTag, Verdict};
-use ringdove_core::ids::{Level, NodeId};
 use ringdove_core::mutants::Mutant;
 use ringdove_store::record::{Effect, RecordLog};
 
@@ -34,7 +33,7 @@ impl Partition {
     /// Drops the replies that a node has received. The journal notes that, because a replay would restore them.
     pub(crate) fn release_replies(&mut self, lane: &mut LaneState, requests: &[u8]) {
         let was_kept: bool = self.replica.as_mut().is_some_and(|replica| replica.dedup.release(requests));
-        if was_kept && lane.view.table.level >= Level::FORWARD_TAGS {
+        if was_kept {
             lane.journal_item(&Item::Released { partition: self.id, requests });
         }
         if let Some(staging) = &mut self.staging {
@@ -107,11 +106,7 @@ impl Primary {
         asked: &mut Asked<'_>,
     ) -> Option<Executed> {
         let &mut Asked { op, reply_to, ref mut out, start, .. } = asked;
-        // Below level 6, a node tags only scripts, and numbers them as a client does.
-        let is_of_node: bool = tag.is_of_node()
-            || (op.spec.flags.has(Flags::SCRIPT)
-                && cx.lane.view.table.members.contains_key(&NodeId(tag.client.0)));
-        let verdict: Verdict<'_> = match is_of_node {
+        let verdict: Verdict<'_> = match tag.is_of_node() {
             _ if tag.is_of_read() => cx.replica.dedup.find(tag.client, tag.request),
             true => cx.replica.dedup.check_in_order(tag, now_ms(cx), op.may_have_run),
             false => cx.replica.dedup.check(tag, now_ms(cx)),
@@ -196,10 +191,7 @@ impl Unrecorded {
         reply: &[u8],
     ) -> usize {
         let mut update = DedupUpdate::of(tag, now_ms(cx), reply);
-        if reply.len() > REPLY_BYTES_MAX
-            && cx.lane.view.table.level >= Level::LARGE_REPLIES
-            && !cx.lane.view.config.mutation.is(Mutant::DropLargeReplies)
-        {
+        if reply.len() > REPLY_BYTES_MAX && !cx.lane.view.config.mutation.is(Mutant::DropLargeReplies) {
             update = update.with_large(reply);
             cx.lane.has_large_replies = true;
         }

@@ -14,7 +14,7 @@ use crate::partition::reads::WATCH_US;
 use crate::partition::{Partition, Replica, Role};
 use crate::peers::Mark;
 
-use ringdove_core::ids::{Level, NodeId, Sequence};
+use ringdove_core::ids::{NodeId, Sequence};
 
 /// Number of records after which a group ends.
 const GROUP_RECORDS_MAX: usize = 256;
@@ -49,7 +49,6 @@ impl Followers {
             count: GROUP_RECORDS_MAX,
             bytes: config.group_bytes_max,
             together_bytes: config.together_bytes_max,
-            spans: lane.view.table.level >= Level::SPANNING_RECORDS,
         };
         let first: Sequence = self.sent_last(replica).next();
         replica.tail.push_log(&mut self.log, first, limits);

@@ -1,7 +1,7 @@
 //! Incremental snapshots for a learner that has an old replica (the *base*), for example after a pause, or a restart
 //! with its data directory.
 //!
-//! Instead of the entries, the primary sends their *manifest*: the key hash and [`Fingerprint`] of each entry. The
+//! Instead of the entries, the primary sends their *manifest*: the key hash and the digest of each entry. The
 //! learner moves matching entries from its old replica to the staging replica, and asks for the others. At the end,
 //! the entry count and digest are compared as for any snapshot. If they differ, the old replica is not used again.
 //!
@@ -28,7 +28,7 @@ use super::staging::Staging;
 use crate::context::{LaneState, Memory};
 use crate::message::Message;
 use crate::partition::{Partition, Replica};
-use ringdove_core::ids::{Level, NodeId, PartitionId, Version};
+use ringdove_core::ids::{NodeId, PartitionId, Version};
 use ringdove_core::key::KeyRef;
 use ringdove_core::mutants::Mutant;
 use ringdove_core::table::Assignment;
@@ -41,32 +41,10 @@ const ENTRIES_MAX: usize = 1_024;
 /// The maximum number of keys that a learner has requested and that are not sent yet.
 const MISSING_KEYS_MAX: usize = 1 << 20;
 
-/// The number by which a learner recognises that it already has an entry of the primary.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Fingerprint {
-    /// The entry's version, which is all that builds below level 4 can compare. Two replicas can have different values
-    /// under one version if an accepted loss has applied a learner's records on top of an unacknowledged write. The snapshot
-    /// then fails its final comparison, and is sent again in full.
-    Version,
-    /// The entry's digest, which also covers its value and its expiry.
-    Digest,
-}
-
-impl Fingerprint {
-    /// The fingerprint that primaries send in a cluster of this level.
-    pub fn at(level: Level) -> Fingerprint {
-        if level >= Level::DIGEST_MANIFESTS { Fingerprint::Digest } else { Fingerprint::Version }
-    }
-
-    /// The fingerprint of `entry`, which belongs to `shard` and has the key hash `hash`.
-    fn of(self, shard: &Shard, arena: &Arena, hash: u64, entry: &EntryView<'_>) -> u64 {
-        match self {
-            Fingerprint::Version => entry.version.0,
-            Fingerprint::Digest => {
-                shard.digest_of(arena, KeyRef { map: entry.map, key: entry.key, hash }).unwrap_or_default()
-            }
-        }
-    }
+/// The digest of `entry`, which belongs to `shard` and has the key hash `hash`. Versions would not do: two replicas can have
+/// different values under one version if an accepted loss has applied a learner's records on top of an unacknowledged write.
+fn digest_of(shard: &Shard, arena: &Arena, hash: u64, entry: &EntryView<'_>) -> u64 {
+    shard.digest_of(arena, KeyRef { map: entry.map, key: entry.key, hash }).unwrap_or_default()
 }
 
 /// The primary's state of an incremental snapshot: how much of its replica the manifests have listed, and which
@@ -90,19 +68,13 @@ impl ManifestSender {
 
     /// Builds a manifest for about `bytes_max` bytes of entries. Returns the manifest, and the size of the keys and values
     /// that it covers.
-    pub fn next(
-        &mut self,
-        shard: &Shard,
-        arena: &Arena,
-        fingerprint: Fingerprint,
-        bytes_max: usize,
-    ) -> (Vec<u8>, usize) {
+    pub fn next(&mut self, shard: &Shard, arena: &Arena, bytes_max: usize) -> (Vec<u8>, usize) {
         let (mut manifest, mut bytes) = (Vec::new(), 0);
         if self.cursor != Shard::CURSOR_END {
             let limit = ScanLimit { count: ENTRIES_MAX, bytes: bytes_max };
             self.cursor = shard.scan_ahead(arena, self.cursor..Shard::CURSOR_END, limit, true, |entry| {
                 let hash: u64 = KeyRef::new(entry.map, entry.key).hash;
-                manifest.extend(encode_listed(hash, fingerprint.of(shard, arena, hash, entry)));
+                manifest.extend(encode_listed(hash, digest_of(shard, arena, hash, entry)));
                 bytes += entry.key.len() + entry.value.len();
             });
         }
@@ -117,11 +89,6 @@ impl ManifestSender {
 }
 
 impl Replica {
-    /// Whether a learner may reuse the entries of this old replica.
-    pub(in crate::partition) fn is_base(&self, level: Level) -> bool {
-        ((self.is_back && self.is_saved) || level >= Level::OUTLINES) && !self.is_inconsistent
-    }
-
     /// Whether reused entries are moved out of this old replica, instead of being copied.
     fn lends_entries(&self, lane: &LaneState, partition: PartitionId) -> bool {
         let is_dispensable = |held: &Assignment| {
@@ -198,12 +165,14 @@ impl Partition {
     /// Asks the primary to start the snapshot at once, and to send manifests instead of entries. A learner asks in two
     /// cases: it already has entries from an old replica or an earlier attempt, or it cannot wait for its snapshot.
     pub(in crate::partition) fn offer_base(&self, lane: &mut LaneState, primary: NodeId, attempt: u64) {
-        let has_entries = self.replica.as_ref().is_some_and(|base| {
-            base.is_base(lane.view.table.level) && (base.is_back || !base.shard.is_empty())
-        }) || !lane.memory.leftovers.of(self.id).is_empty()
+        let has_entries = self
+            .replica
+            .as_ref()
+            .is_some_and(|base| !base.is_inconsistent && (base.is_back || !base.shard.is_empty()))
+            || !lane.memory.leftovers.of(self.id).is_empty()
             || self.staging.as_ref().is_some_and(|staging| staging.has_chunks)
             || self.has_completed();
-        if (has_entries || self.has_gap()) && lane.view.table.level >= Level::RESTARTS {
+        if has_entries || self.has_gap() {
             lane.outbox.send(primary, &Message::Base { partition: self.id, attempt });
         }
     }
@@ -245,23 +214,16 @@ impl Staging {
 
     /// Whether the staging replica already has the whole listed entry or a later one, from records or from an earlier
     /// attempt.
-    pub(super) fn has_received(
-        &self,
-        arena: &Arena,
-        hash: u64,
-        fingerprint: Fingerprint,
-        listed: u64,
-    ) -> bool {
+    pub(super) fn has_received(&self, arena: &Arena, hash: u64, listed: u64) -> bool {
         let mut is_whole = false;
         let is_adopted = || self.adopted_earlier().binary_search(&hash).is_ok();
         self.replica.shard.with_hash(arena, hash, |entry| {
             // All records up to the manifest have arrived, so an entry that a record has changed is not older than the
             // listed entry.
-            let is_equal: bool = fingerprint.of(&self.replica.shard, arena, hash, entry) == listed;
-            let is_current: bool = is_equal || self.first_version.is_some_and(|first| entry.version >= first);
+            let is_equal: bool = digest_of(&self.replica.shard, arena, hash, entry) == listed;
+            let is_current: bool = self.first_version.is_some_and(|first| entry.version >= first);
             // For a collection, records contain only the changed elements, and only a digest covers all of them.
-            is_whole |= (is_equal && fingerprint == Fingerprint::Digest)
-                || (is_current && (!entry.value.kind().is_collection() || is_adopted()));
+            is_whole |= is_equal || (is_current && (!entry.value.kind().is_collection() || is_adopted()));
         });
         is_whole
     }
@@ -274,7 +236,6 @@ impl Staging {
         mut base: Option<&mut Replica>,
         partition: PartitionId,
         number: u32,
-        fingerprint: Fingerprint,
         manifest: &[u8],
     ) {
         let moves: bool = base.as_ref().is_some_and(|base| base.lends_entries(lane, partition));
@@ -287,7 +248,7 @@ impl Staging {
             let (hash, listed) = decode_listed(listed);
             let find = |shard: &Shard| {
                 shard.key_of(arena, hash, |held| {
-                    (fingerprint.of(shard, arena, hash, held) == listed || trusts)
+                    (digest_of(shard, arena, hash, held) == listed || trusts)
                         && !self.is_changed(arena, held.map, held.key, held.version)
                 })
             };
@@ -308,7 +269,7 @@ impl Staging {
                 self.replica.hlc.observe(version);
                 self.replica.shard.adopt(arena, shard, &KeyRef::new(map, &key));
                 self.has_chunks = true;
-            } else if !self.has_received(arena, hash, fingerprint, listed) {
+            } else if !self.has_received(arena, hash, listed) {
                 lacking.extend_from_slice(&hash.to_le_bytes());
             }
         }

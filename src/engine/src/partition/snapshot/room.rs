@@ -11,7 +11,7 @@ use crate::context::LaneState;
 use crate::controller::Report;
 use crate::message::Message;
 use crate::partition::{Partition, Replica};
-use ringdove_core::ids::{Level, NodeId, PartitionId};
+use ringdove_core::ids::{NodeId, PartitionId};
 use ringdove_store::Shard;
 
 /// A primary repeats an unanswered request after this time.
@@ -63,7 +63,7 @@ impl Room {
         replica: &Replica,
     ) -> bool {
         let is_unlimited: bool = lane.peers.get(learner).is_some_and(|peer| peer.has_no_memory_limit);
-        if is_unlimited || lane.view.table.level < Level::PLACEMENT_BY_BYTES {
+        if is_unlimited {
             self.answer = Some(true);
         } else if self.answer != Some(true) && lane.view.now.mono_us >= self.asks_at_us {
             self.asks_at_us = lane.view.now.mono_us + REPEAT_US;

@@ -8,7 +8,7 @@ use crate::controller::Report;
 use crate::message::{Message, SnapshotVerdict};
 use crate::partition::primary::{Context, Follower, Followers, Primary, Stage};
 use crate::partition::{Partition, Replica};
-use ringdove_core::ids::{Level, NodeId, Sequence, TableVersion};
+use ringdove_core::ids::{NodeId, Sequence, TableVersion};
 use ringdove_core::mutants::Mutant;
 use ringdove_core::table::Table;
 use std::collections::BTreeMap;
@@ -110,9 +110,7 @@ impl Followers {
         follower.sent =
             replica.tail.begins_after().filter(|&after| after >= replica.commit).unwrap_or(executed);
         let now_us = lane.view.now.mono_us;
-        // Below this protocol level, the learner may run a build that drops its records without saying so.
-        let may_forget = is_repeated && lane.view.table.level < Level::STAND_INS;
-        let is_urgent = may_forget || follower.sending().is_some_and(|earlier| earlier.is_urgent);
+        let is_urgent = follower.sending().is_some_and(|earlier| earlier.is_urgent);
         let sending = SnapshotSender {
             started_us: now_us,
             last_progress_us: now_us,
@@ -222,9 +220,8 @@ impl Followers {
         }
         while !sending.source.is_at_end() && lane.snapshots.may_send(node, partition) {
             let bytes_max = lane.view.config.chunk_bytes;
-            let (level, number) = (lane.view.table.level, sending.next_chunk);
-            let Some(chunk) = sending.source.next(replica, &lane.memory.arena, level, number, bytes_max)
-            else {
+            let number: u32 = sending.next_chunk;
+            let Some(chunk) = sending.source.next(replica, &lane.memory.arena, number, bytes_max) else {
                 continue;
             };
             let (bytes, sent) = (chunk.bytes, chunk.entries.len() + chunk.dedup.len());

@@ -1,10 +1,10 @@
 //! Reads a replica as records, one chunk at a time, while writes to it continue.
 
-use super::base::{Fingerprint, ManifestSender};
+use super::base::ManifestSender;
 use super::outline::{Outlined, describe};
 use crate::message::Message;
 use crate::partition::Replica;
-use ringdove_core::ids::{Level, MapId, PartitionId, Sequence};
+use ringdove_core::ids::{MapId, PartitionId, Sequence};
 use std::collections::BTreeMap;
 
 use ringdove_core::key::KeyRef;
@@ -193,8 +193,8 @@ pub struct Source {
 pub enum Content {
     /// Entries as records.
     Entries,
-    /// Pairs of key hash and fingerprint, each a little-endian `u64`.
-    Manifest(Fingerprint),
+    /// Pairs of key hash and digest, each a little-endian `u64`.
+    Manifest,
     /// The digest of a part of a large value.
     Outline,
 }
@@ -221,12 +221,7 @@ impl Chunk {
                 let crc: u32 = crc32fast::hash(entries);
                 Message::SnapshotChunk { partition, attempt, number, as_of, crc, entries, dedup }
             }
-            Content::Manifest(Fingerprint::Version) => {
-                Message::Manifest { partition, attempt, number, as_of, entries }
-            }
-            Content::Manifest(Fingerprint::Digest) => {
-                Message::DigestManifest { partition, attempt, number, as_of, entries }
-            }
+            Content::Manifest => Message::DigestManifest { partition, attempt, number, as_of, entries },
             Content::Outline => Message::Outline { partition, attempt, number, as_of, outline: entries },
         }
     }
@@ -302,17 +297,15 @@ impl Source {
         }
     }
 
-    /// Reads about `bytes_max` bytes as the chunk `number`, for a cluster of this level. Returns `None` if there was nothing
-    /// to read in this step.
+    /// Reads about `bytes_max` bytes as the chunk `number`. Returns `None` if there was nothing to read in this step.
     pub fn next(
         &mut self,
         replica: &mut Replica,
         arena: &Arena,
-        level: Level,
         number: u32,
         bytes_max: usize,
     ) -> Option<Chunk> {
-        let (fingerprint, outline_bytes) = (Fingerprint::at(level), CHUNKS_PER_OUTLINE * bytes_max);
+        let outline_bytes: usize = CHUNKS_PER_OUTLINE * bytes_max;
         if !self.unoutlined.is_empty() {
             return self.next_outline(&replica.shard, arena, number, outline_bytes);
         }
@@ -322,7 +315,7 @@ impl Source {
                 && let Some(hash) = manifest_sender.next_missing_key()
             {
                 replica.shard.with_hash(arena, hash, |entry| match entry.value.is_large_collection() {
-                    _ if level >= Level::OUTLINES && entry.value.len() >= outline_bytes => {
+                    _ if entry.value.len() >= outline_bytes => {
                         self.unoutlined.push(Unread::of(entry.map, entry.key.into()))
                     }
                     true => self.reader.add(entry.map, entry.key.into()),
@@ -332,12 +325,11 @@ impl Source {
             }
             if entries.is_empty() {
                 // The learner checks entries faster than it stores them, so a manifest covers more bytes than a chunk.
-                let (manifest, bytes) =
-                    manifest_sender.next(&replica.shard, arena, fingerprint, 8 * bytes_max);
+                let (manifest, bytes) = manifest_sender.next(&replica.shard, arena, 8 * bytes_max);
                 if !manifest.is_empty() {
                     let bytes = manifest.len().max(bytes / 8);
                     return Some(Chunk {
-                        content: Content::Manifest(fingerprint),
+                        content: Content::Manifest,
                         entries: manifest,
                         dedup: Vec::new(),
                         bytes,
@@ -381,7 +373,7 @@ mod tests {
         let effect = Effect::Change { map, key: b"k", changes: &changes, kind, expire_at_ms: 0, version };
         replica.shard.apply(&mut arena, &effect, Now { mono_us: 0, wall_ms: 0 });
         let (mut source, mut counts) = (Source::default(), Vec::new());
-        while let Some(chunk) = source.next(&mut replica, &arena, Level::NEWEST, 0, 16 << 10) {
+        while let Some(chunk) = source.next(&mut replica, &arena, 0, 16 << 10) {
             if let Ok(Effect::Change { changes, .. }) = record::decode(&mut &chunk.entries[..]) {
                 counts.push(packed::elements(changes).count());
             }
@@ -404,7 +396,7 @@ mod tests {
                 let effect =
                     Effect::Change { map, key: b"k", changes: &changes, kind, expire_at_ms: 0, version };
                 replica.shard.apply(&mut arena, &effect, Now { mono_us: 0, wall_ms: 0 });
-                source.next(&mut replica, &arena, Level::NEWEST, 0, 1 << 10);
+                source.next(&mut replica, &arena, 0, 1 << 10);
                 source.is_at_end()
             });
             assert!(ends, "{kind:?}");

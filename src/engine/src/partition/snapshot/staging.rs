@@ -184,7 +184,7 @@ impl Partition {
         }
         let is_intact: bool = match content {
             Content::Entries => crc == Some(crc32fast::hash(entries)),
-            Content::Manifest(_) => entries.len().is_multiple_of(LISTED_BYTES),
+            Content::Manifest => entries.len().is_multiple_of(LISTED_BYTES),
             Content::Outline => true,
         };
         // Refuse empty chunks: they are useless, and the byte limits would not bound their number.
@@ -354,12 +354,10 @@ impl Staging {
         chunk: Received<&[u8]>,
     ) {
         let Received { number, content, entries: bytes, .. } = chunk;
-        let base: Option<&mut Replica> = base.filter(|base| base.is_base(lane.view.table.level));
+        let base: Option<&mut Replica> = base.filter(|base| !base.is_inconsistent);
         match content {
             Content::Entries => self.take_chunk(lane, partition, chunk),
-            Content::Manifest(fingerprint) => {
-                self.take_manifest(lane, base, partition, number, fingerprint, bytes)
-            }
+            Content::Manifest => self.take_manifest(lane, base, partition, number, bytes),
             Content::Outline => self.take_outline(lane, base.as_deref(), partition, number, bytes),
         }
     }
@@ -605,7 +603,6 @@ impl Staging {
 mod tests {
     use super::*;
     use crate::config::EngineConfig;
-    use crate::partition::snapshot::Fingerprint;
     use bytes::Bytes;
     use ringdove_core::dedup::{DedupUpdate, RequestTag, Verdict};
     use ringdove_core::ids::ClientId;
@@ -791,8 +788,8 @@ mod tests {
         // Regression: a restarted node requested every entry again that had been written during its snapshot.
         let staging = partition.staging.as_ref().expect("it learns");
         let hash = KeyRef::new(MapId(0), b"k").hash;
-        assert!(staging.has_received(&lane.memory.arena, hash, Fingerprint::Version, 5));
-        assert!(!staging.has_received(&lane.memory.arena, hash + 1, Fingerprint::Version, 5));
+        assert!(staging.has_received(&lane.memory.arena, hash, 0));
+        assert!(!staging.has_received(&lane.memory.arena, hash + 1, 0));
         let mut elements = Vec::new();
         packed::push(&Change::Put(packed::Element::new(b"field", b"old")), &mut elements);
         let chunk = encoded(&put(&elements, HASH, 5));

@@ -143,7 +143,6 @@ impl RespThread {
         let outcomes = self.with_host(0, |host| {
             // Take the node lock first, so that other threads see the parameters and their record change together.
             host.access.with(|_, _| ());
-            self.telemetry.set_level(host.access.summary().table().level);
             let mut stored = self.server.stored.lock().clone();
             let outcomes = stored.follow(&self.telemetry, host);
             *self.server.stored.lock() = stored;

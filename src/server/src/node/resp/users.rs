@@ -4,28 +4,19 @@ use super::RespServer;
 use super::host::RespHost;
 use crate::config::AclFile;
 use ringdove_core::acl::User;
-use ringdove_core::ids::Level;
 use ringdove_engine::interface::EngineView;
 use ringdove_session::{NO_ACL_FILE, UsersState};
 use std::sync::Arc;
 use std::time::Duration;
 
-/// How often a node that does not know its users checks whether it has found a cluster that cannot have any.
-const LEVEL_PERIOD: Duration = Duration::from_millis(100);
+/// How often a node that does not know its users checks whether their state has changed.
+const UNKNOWN_USERS_PERIOD: Duration = Duration::from_millis(100);
 
 impl RespServer {
-    /// Wakes all connections whenever the users change, so that idle clients lose their access too. Stops the node if
-    /// its cluster cannot store the users of its ACL file.
+    /// Wakes all connections whenever the users change, so that idle clients lose their access too.
     pub async fn watch_users(self: Arc<Self>) {
         let (mut tables, mut seen) = (self.core.tables(), None);
         loop {
-            if let Some(level) = self.core.inspect(|engine, _| engine.level_without_users()) {
-                return self.core.end(format!(
-                    "--acl-file needs a cluster at level {}, but this node's cluster is at level {level}: upgrade all \
-                     nodes, remove --hold-level, and add --acl-file once `ringdove status` shows the new level",
-                    Level::USERS
-                ));
-            }
             let users = |engine: EngineView<'_>, _| {
                 (engine.table().incarnation, engine.table().catalog.users_version(), engine.users_state())
             };
@@ -35,7 +26,7 @@ impl RespServer {
             }
             tokio::select! {
                 _ = tables.changed() => {}
-                () = tokio::time::sleep(LEVEL_PERIOD), if current.2 != UsersState::Known => {}
+                () = tokio::time::sleep(UNKNOWN_USERS_PERIOD), if current.2 != UsersState::Known => {}
             }
         }
     }

@@ -4,9 +4,6 @@
 //! reason releases its locks, and the next one begins once the partition that failed has answered a probe. An unavailable partition
 //! therefore does not keep keys of other partitions locked.
 //!
-//! In a transaction without a rank, only the highest participant of the first attempt may wait for locks, and the others fail instead.
-//! The next attempt asks one participant after the other in ascending order, and each may wait.
-//!
 //! An attempt also fails if its executor turns out to be a bad choice, or if a flush has reached only some of its partitions.
 
 use super::delays::{Delay, Extension};
@@ -23,7 +20,7 @@ use ringdove_commands::command::distributed::{Executor, Form, Fragment, Plan, Re
 use ringdove_commands::op::{Op, OwnedOp, ReplyBytes};
 use ringdove_core::database::DatabaseMaps;
 use ringdove_core::dedup::RequestTag;
-use ringdove_core::ids::{Level, MapId, NodeId, PartitionId};
+use ringdove_core::ids::{MapId, NodeId, PartitionId};
 use ringdove_core::mutants::Mutant;
 use ringdove_core::outcome::{OpOutcome, Unavailable};
 use ringdove_core::resp::{Proto, ReplyWriter};
@@ -40,18 +37,13 @@ pub(super) struct Attempt {
     form: Form,
     proto: Proto,
     places: DatabaseMaps,
-    /// Whether the cluster had reached [`Level::TRANSACTION_TERMS`] when the transaction arrived.
-    has_terms: bool,
     executor: Executor,
     /// The positions of the divisible commands that now run as a whole, because one of their pieces has failed.
     undivided: Vec<usize>,
     /// The error of such a piece, which is the reply to a single command that cannot run as a whole.
     piece_error: Option<Vec<u8>>,
     plan: Plan,
-    /// `None` below [`Level::RANKED_LOCKS`].
-    rank: Option<Rank>,
-    /// Whether an earlier attempt has failed.
-    has_failed: bool,
+    rank: Rank,
     rounds: Rounds,
     /// When the attempt begins, if it waits for a flush to reach all partitions.
     begins_us: Option<u64>,
@@ -82,25 +74,18 @@ impl Attempt {
     }
 
     /// How long a `PREPARE` may wait.
-    fn patience_us(&self, lane: &LaneState, index: usize, pass: Pass) -> u64 {
+    fn patience_us(&self, lane: &LaneState, pass: Pass) -> u64 {
         let time_left_us: u64 = self.time_left_us(lane);
-        let is_highest: bool =
-            index + 1 == self.rounds.asked || lane.view.config.mutation.is(Mutant::LockInAnyOrder);
-        match self.rank {
+        match pass {
             // A repetition has its locks already, so it only waits for other causes, such as a busy lane.
-            _ if pass == Pass::Repeat => time_left_us.min(PATIENCE_US),
-            Some(_) => time_left_us - margin_us(lane).min(time_left_us / 2),
-            None if !is_highest => 0,
-            // The transaction holds no locks yet.
-            None if index == 0 => time_left_us,
-            None => time_left_us.min(PATIENCE_US),
+            Pass::Repeat => time_left_us.min(PATIENCE_US),
+            Pass::First | Pass::LockOnly => time_left_us - margin_us(lane).min(time_left_us / 2),
         }
     }
 
     /// Plans the transaction again. A `refusal` has the index of a participant, and the size of the values that it does not lend.
     fn replan(&mut self, lane: &mut LaneState, refusal: Option<(usize, usize)>) -> Result<(), CommandError> {
-        let opened =
-            self.client.op.encoded().open(&self.places).filter(|_| self.has_terms).ok_or_else(too_large)?;
+        let opened = self.client.op.encoded().open(&self.places).ok_or_else(too_large)?;
         let Some(Step::Run { words, .. }) = Step::parse(opened.as_op().args) else {
             return Err(CommandError::Syntax);
         };
@@ -255,10 +240,7 @@ impl Coordinator {
             cx.lane.refuse(earlier.reply_to, cx.id, Refusal::InDoubt { age_us: 0 });
             return Executed::Waiting(0);
         }
-        // The client's node may have learned of that level first.
-        let has_terms: bool =
-            table.level >= Level::TRANSACTION_TERMS || !op.spec.is_write() || request.writer.is_some();
-        let executor: Executor = if has_terms { Executor::FIRST_CHOICE } else { Executor::HIGHEST };
+        let executor: Executor = Executor::FIRST_CHOICE;
         let plan: Plan = match Plan::of(request, &table.places, executor) {
             Ok(plan) => plan,
             Err(error) => return asked.refuse(&error.to_string()),
@@ -270,14 +252,12 @@ impl Coordinator {
             exactly_once: op.exactly_once,
             form,
             proto: op.proto,
-            places: table.places,
-            has_terms,
+            places: cx.lane.view.table.places,
             executor,
             undivided: Vec::new(),
             piece_error: None,
             plan,
-            rank: None,
-            has_failed: false,
+            rank: Rank::new(cx.lane),
             rounds: Rounds::default(),
             begins_us: None,
             pause_us: AGAIN_US / 64,
@@ -298,11 +278,7 @@ impl Coordinator {
     /// Begins an attempt under a new id, so that the late steps of earlier attempts cannot affect it.
     fn start_attempt(&mut self, cx: &mut Context<'_>, mut attempt: Attempt) {
         let id: TransactionId = self.new_transaction(cx);
-        if attempt.rank.is_none() && attempt.has_terms && cx.lane.view.table.level >= Level::RANKED_LOCKS {
-            attempt.rank = Some(Rank::new(cx.lane));
-        }
-        let is_sequential: bool = attempt.has_failed && attempt.rank.is_none();
-        attempt.rounds = Rounds::new(&attempt.plan, is_sequential, cx.lane.view.now.wall_ms);
+        attempt.rounds = Rounds::new(&attempt.plan, cx.lane.view.now.wall_ms);
         let first: Round = attempt.rounds.next(&attempt.plan).unwrap_or_default();
         self.ask_participants(cx, id, attempt, first);
     }
@@ -311,11 +287,11 @@ impl Coordinator {
     fn ask_participants(&mut self, cx: &mut Context<'_>, id: TransactionId, attempt: Attempt, round: Round) {
         let Attempt { plan, rounds, .. } = &attempt;
         for (index, pass) in round {
-            let patience_us: u64 = attempt.patience_us(cx.lane, index, pass);
+            let patience_us: u64 = attempt.patience_us(cx.lane, pass);
             let borrowed: &[u8] =
                 if index == plan.executor && pass != Pass::LockOnly { &rounds.borrowed } else { &[] };
             let sender: Sender = attempt.sender(id, index);
-            let terms: Option<Terms> = attempt.has_terms.then_some(Terms { pass, time_ms: rounds.time_ms });
+            let terms = Terms { pass, time_ms: rounds.time_ms };
             let (request, prepare) =
                 (&plan.fragments[index].request, (attempt.places, terms, attempt.rank, borrowed));
             let call: StepId = sender.prepare(cx, request, prepare, attempt.proto, patience_us);
@@ -339,7 +315,7 @@ impl Coordinator {
         let id: TransactionId = from.id;
         let Some(mut attempt) = self.attempts.remove(&id) else {
             // The attempt has aborted. Its ABORT may have overtaken this PREPARE while the PREPARE was parked.
-            if matches!(Vote::parse(reply), Some((Vote::Yes { .. } | Vote::Facts(_), _))) {
+            if matches!(Vote::parse(reply), Some((Vote::Facts(_), _))) {
                 from.abort(cx.lane);
             }
             return None;
@@ -431,7 +407,7 @@ impl Coordinator {
         cx.lane.stats.transaction_conflicts += 1;
         let index: Option<usize> =
             attempt.plan.fragments.iter().position(|fragment| fragment.partition == from);
-        let Some(index) = index.filter(|_| attempt.rank.is_some() && !has_lenders(&attempt.plan)) else {
+        let Some(index) = index.filter(|_| !has_lenders(&attempt.plan)) else {
             // Each new PREPARE precedes the old attempt's ABORT, so that no younger transaction gets a lock in between.
             let holders: Vec<Sender> = attempt.holders(id).collect();
             self.start_attempt(cx, attempt);
@@ -478,19 +454,12 @@ impl Coordinator {
         }
         cx.lane.stats.transaction_conflicts += 1;
         attempt.abort(cx.lane, id);
-        let was_impatient: bool = !std::mem::replace(&mut attempt.has_failed, true) && attempt.rank.is_none();
         if let OpOutcome::NotRun(kind) = reply.outcome() {
             attempt.client.reason = WaitReason::decode(kind, reply);
         }
-        match reply.outcome() {
-            OpOutcome::NotRun(Unavailable::TryAgain) if was_impatient => {
-                return self.start_attempt(cx, attempt);
-            }
-            // The partition has waited for replicas already, or a write that it cannot commit affects the keys.
-            OpOutcome::NotRun(Unavailable::NoReplicas) if attempt.is_read() => {
-                return give_up(cx, id, attempt, WaitReason::NoReplicas);
-            }
-            _ => {}
+        // The partition has waited for replicas already, or a write that it cannot commit affects the keys.
+        if reply.outcome() == OpOutcome::NotRun(Unavailable::NoReplicas) && attempt.is_read() {
+            return give_up(cx, id, attempt, WaitReason::NoReplicas);
         }
         let id: TransactionId = self.new_transaction(cx);
         let call = attempt.sender(id, index).probe(cx, attempt.time_left_us(cx.lane));

@@ -80,8 +80,8 @@ pub(super) fn decode_changes(bytes: &[u8]) -> (Vec<Notice>, &[u8]) {
     postcard::take_from_bytes(bytes).unwrap_or_default()
 }
 
-/// Stands among the locked keys of an entry if the partition has lent no key. Earlier builds take it for one more lock, and
-/// never write it.
+/// Stands among the locked keys of an entry if the partition has lent no key. The entries of old releases lack it, and so count
+/// as lending.
 const LENDS_NOTHING: (MapId, &[u8]) = (MapId::TRANSACTIONS, b"");
 
 /// The value of a prepared transaction's entry. `lends` may be true even if the partition lends no key.

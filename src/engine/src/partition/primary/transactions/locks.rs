@@ -37,7 +37,7 @@ pub(super) struct Held {
     pub notices: Vec<Notice>,
     /// The client, if it tracks keys.
     pub writer: Option<Writer>,
-    /// `None` if the transaction has no rank, or if this primary has rebuilt the locks.
+    /// `None` if this primary has rebuilt the locks.
     pub rank: Option<Rank>,
     /// Whether the transaction has been asked to give way.
     pub is_contested: bool,

@@ -21,8 +21,7 @@
 //! A transaction that only reads stores nothing. Its participants keep its locks in memory, and `RELEASE` takes the place of
 //! `COMMIT`: the client is answered once every participant has confirmed, under its leases, that it has kept the locks.
 //!
-//! **Invariant:** a transaction only keeps waiting for older transactions, so transactions neither deadlock nor starve. Below level 7,
-//! a transaction has no rank, and only waits for locks in a partition if it holds none in a higher partition.
+//! **Invariant:** a transaction only keeps waiting for older transactions, so transactions neither deadlock nor starve.
 //!
 //! - `step.rs`: the steps and their answers.
 //! - `entries.rs`: the state that a partition stores in [`MapId::TRANSACTIONS`].
@@ -68,7 +67,7 @@ use entries::Entry;
 use ringdove_commands::command::distributed::LockSet;
 use ringdove_commands::command::{CommandError, Flags};
 use ringdove_commands::op::{Op, ReplyBytes};
-use ringdove_core::ids::{Level, MapId, NodeId, PartitionId};
+use ringdove_core::ids::{MapId, NodeId, PartitionId};
 use ringdove_core::key::KeyRef;
 use ringdove_core::mutants::Mutant;
 use ringdove_core::resp::{Proto, ReplyWriter};
@@ -76,7 +75,7 @@ use ringdove_core::small_map::SmallMap;
 use std::collections::BTreeMap;
 use step::{Sender, Step};
 
-/// How long a `PREPARE` waits while the transaction holds locks in other partitions. With a rank, it may wait longer for its turn.
+/// How long a `PREPARE` waits for anything but its turn, because the transaction may hold locks in other partitions.
 pub(crate) const PATIENCE_US: u64 = 1_000_000;
 
 /// The pause before a failed step is sent again, and before a participant asks for the outcome of a transaction.
@@ -209,8 +208,6 @@ impl Primary {
             Some(WaitReason::Failover)
         } else if self.has_paused_script() {
             Some(WaitReason::Script)
-        } else if cx.lane.view.table.level < Level::TRANSACTIONS {
-            Some(WaitReason::Level)
         } else {
             match step {
                 // Releasing locks is safe once the outcome is known, so it needs no more replicas than reads do.

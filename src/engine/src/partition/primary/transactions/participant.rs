@@ -226,7 +226,7 @@ impl Primary {
     ) -> Executed {
         let &Prepare { id, places, terms, rank, borrowed, words } = prepare;
         let (op, no_keys) = (asked.op, LockSet::default());
-        rank.into_iter().for_each(|rank| rank.announce(cx.lane));
+        rank.announce(cx.lane);
         if places != cx.lane.view.table.places {
             return self.conclude_read(cx, asked, &no_keys, &Vote::Swapped.to_bytes());
         }
@@ -234,7 +234,7 @@ impl Primary {
             Ok(request) => request,
             Err(error) => return asked.refuse(&error.to_string()),
         };
-        let (locks, pass) = (request.lock_set(cx.id), terms.map_or(Pass::First, |terms| terms.pass));
+        let (locks, pass) = (request.lock_set(cx.id), terms.pass);
         let earlier: Option<Held> = self.participant.remove(id);
         if pass == Pass::Repeat && earlier.is_none() {
             return self.conclude_read(cx, asked, &no_keys, &Vote::Lost.to_bytes());
@@ -272,33 +272,31 @@ impl Primary {
         // A first pass that runs twice may have lost its locks in between, so only a repetition keeps the token.
         held.token = is_read
             .then(|| earlier_token.filter(|_| pass == Pass::Repeat).unwrap_or_else(|| cx.lane.random()));
-        (held.writer, held.rank) = (request.writer, rank);
+        (held.writer, held.rank) = (request.writer, Some(rank));
         if is_read {
             held.notices = std::mem::take(&mut trial.own.notices);
         } else if pass == Pass::Repeat && held.may_change && !was_changing {
             self.participant.drop_read_locks(cx, &locks, self.blocked.as_deref_mut());
         }
-        let mut vote: Vec<u8> = Vec::new();
-        if terms.is_some() {
-            let (_, flushes) =
-                self.with_keyspace(cx, |keys| FlushMark::all(keys).iter().map(|mark| mark.0).collect());
-            let mut written: Vec<u8> = Vec::new();
-            let changes = trial.foreign.iter().chain([(&cx.id, &trial.own)]);
-            for (&partition, changes) in changes.filter(|_| request.writer.is_some()) {
-                WrittenKeys::list(&changes.records, partition, &mut written);
-            }
-            if trial.has_unnamed_reads {
-                written.extend_from_slice(WrittenKeys::ALL.0);
-            }
-            let (valid_until_ms, token) = (trial.valid_until_ms, held.token.unwrap_or(0));
-            vote = Vote::Facts(Facts { time_ms, valid_until_ms, flushes, token, written }).to_bytes();
+        let (_, flushes) =
+            self.with_keyspace(cx, |keys| FlushMark::all(keys).iter().map(|mark| mark.0).collect());
+        let mut written: Vec<u8> = Vec::new();
+        let changes = trial.foreign.iter().chain([(&cx.id, &trial.own)]);
+        for (&partition, changes) in changes.filter(|_| request.writer.is_some()) {
+            WrittenKeys::list(&changes.records, partition, &mut written);
         }
+        if trial.has_unnamed_reads {
+            written.extend_from_slice(WrittenKeys::ALL.0);
+        }
+        let (valid_until_ms, token) = (trial.valid_until_ms, held.token.unwrap_or(0));
+        let mut vote: Vec<u8> =
+            Vote::Facts(Facts { time_ms, valid_until_ms, flushes, token, written }).to_bytes();
         vote.extend(Vote::yes(!trial.own.is_empty(), out_of_memory, &trial.foreign, &trial.replies));
         self.participant.lock(cx, id, held);
         if is_read {
             return self.conclude_read(cx, asked, &locks, &vote);
         }
-        let entry: Vec<u8> = entries::encode_prepared(&locks, lends || terms.is_none(), &trial.own);
+        let entry: Vec<u8> = entries::encode_prepared(&locks, lends, &trial.own);
         let (logged, ()) = self.with_keyspace(cx, |keys| entries::put(keys, Kind::Prepared, id, &entry));
         if cx.lane.view.config.mutation.is(Mutant::VoteUncommitted) {
             self.account(cx, logged);

@@ -23,7 +23,6 @@ use ringdove_commands::command::Flags;
 use ringdove_commands::command::distributed::{LockSet, Request};
 use ringdove_commands::op::{EncodedOp, Op};
 use ringdove_commands::trailer::Origin;
-use ringdove_core::ids::Level;
 use ringdove_core::mutants::Mutant;
 use ringdove_core::sort;
 use ringdove_core::table::Table;
@@ -87,10 +86,8 @@ pub(crate) fn locks_of_step<'a>(
     let locks =
         |request: Option<Request<'a>>| request.map(|it| it.lock_set(op.partition)).unwrap_or_default();
     match Step::parse(op.args) {
-        Some(Step::Prepare(Prepare { id, rank, terms, words, .. }))
-            if terms.is_none_or(|it| it.pass != Pass::Repeat) =>
-        {
-            (Some(id), rank, locks(request(words)))
+        Some(Step::Prepare(Prepare { id, rank, terms, words, .. })) if terms.pass != Pass::Repeat => {
+            (Some(id), Some(rank), locks(request(words)))
         }
         Some(Step::Run { words, .. }) => (
             None,
@@ -141,9 +138,7 @@ impl<'a> Holders<'a> {
     /// Asks the transactions that are younger than `rank`, and have locked keys of this footprint, to give way.
     pub(crate) fn contest(self, footprint: &Footprint, rank: Rank) {
         let Holders { participant, mut cx } = self;
-        if cx.lane.view.table.level >= Level::RANKED_LOCKS
-            && !cx.lane.view.config.mutation.is(Mutant::NeverGiveWay)
-        {
+        if !cx.lane.view.config.mutation.is(Mutant::NeverGiveWay) {
             participant.ask_to_give_way(&mut cx, footprint.keys.as_deref(), rank);
         }
     }

@@ -1,8 +1,8 @@
 //! One attempt of a transaction: the *rounds* in which the coordinator asks the participants, and the evaluation of their
 //! votes. A round begins when all votes of the previous round have arrived.
 //!
-//! The first rounds take the locks, either all at once or in ascending order. An executor that needs the values of higher
-//! partitions only takes its locks then, and runs its commands in a further round.
+//! The first round takes the locks. An executor that needs the values of other partitions runs its commands in a further
+//! round, and only takes its locks in the first one if it is not the highest participant.
 //!
 //! Each participant runs its commands at some time, and reports how long the result would stay the same. The time of the
 //! transaction is the latest of those times. A participant whose result would differ by then runs its commands again at
@@ -59,13 +59,12 @@ pub(super) fn has_lenders(plan: &Plan) -> bool {
 }
 
 impl Rounds {
-    pub fn new(plan: &Plan, is_sequential: bool, time_ms: u64) -> Rounds {
+    pub fn new(plan: &Plan, time_ms: u64) -> Rounds {
         let count: usize = plan.fragments.len();
         let runs_later: bool = has_lenders(plan) && plan.executor + 1 < count;
         let pass_of =
             |index: usize| if runs_later && index == plan.executor { Pass::LockOnly } else { Pass::First };
-        let together: usize =
-            if is_sequential { 0 } else { count - usize::from(has_lenders(plan) && !runs_later) };
+        let together: usize = count - usize::from(has_lenders(plan) && !runs_later);
         let mut remaining: VecDeque<Round> =
             (together..count).map(|index| vec![(index, pass_of(index))]).collect();
         remaining.push_front((0..together).map(|index| (index, pass_of(index))).collect());
@@ -112,9 +111,8 @@ impl Rounds {
         vote: Vote,
         rest: &[u8],
     ) -> Result<usize, CommandError> {
-        let (facts, (vote, mut rest)) = match vote {
-            Vote::Facts(facts) => (facts, Vote::parse(rest).ok_or(CommandError::UnexpectedReply)?),
-            vote => (Facts { valid_until_ms: u64::MAX, ..Facts::default() }, (vote, rest)),
+        let (Vote::Facts(facts), Some((vote, mut rest))) = (vote, Vote::parse(rest)) else {
+            return Err(CommandError::UnexpectedReply);
         };
         let Vote::Yes { has_changes, out_of_memory, foreign } = vote else {
             return Err(CommandError::UnexpectedReply);

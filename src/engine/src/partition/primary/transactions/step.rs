@@ -64,7 +64,7 @@ pub(super) enum Step<'a> {
     /// Does nothing, once the partition can run operations.
     Probe,
     /// Takes the place of the exactly-once write whose tag it has. Its answer is the stored reply of that write, or else
-    /// [`NEVER_RUNS`], which is then stored instead. Nodes send it from level 6 on.
+    /// [`NEVER_RUNS`], which is then stored instead.
     Settle,
 }
 
@@ -80,10 +80,8 @@ pub(super) struct Prepare<'a> {
     pub id: TransactionId,
     /// The maps of the databases, with which the coordinator has divided the transaction.
     pub places: DatabaseMaps,
-    /// `None` below [`Level::TRANSACTION_TERMS`](ringdove_core::ids::Level::TRANSACTION_TERMS).
-    pub terms: Option<Terms>,
-    /// `None` below [`Level::RANKED_LOCKS`](ringdove_core::ids::Level::RANKED_LOCKS).
-    pub rank: Option<Rank>,
+    pub terms: Terms,
+    pub rank: Rank,
     /// The values that other participants have lent, as records.
     pub borrowed: &'a [u8],
     pub words: &'a [&'a [u8]],
@@ -108,7 +106,7 @@ pub(super) enum Pass {
     Repeat,
 }
 
-/// What a participant reports beside its yes, if it was given [`Terms`].
+/// What a participant reports beside its yes.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub(super) struct Facts {
     /// The time at which the commands have run.
@@ -142,10 +140,7 @@ impl<'a> Step<'a> {
         Some(match *args.get(1..)? {
             [b"RUN", form, ref words @ ..] => Step::Run { form: Form::parse(form)?, words },
             [b"PREPARE", head, borrowed, ref words @ ..] => {
-                let ((id, places), terms) = postcard::take_from_bytes(head).ok()?;
-                let (terms, rank): (Option<Terms>, Option<&[u8]>) =
-                    postcard::take_from_bytes(terms).ok().unzip();
-                let rank: Option<Rank> = rank.and_then(|bytes| postcard::from_bytes(bytes).ok());
+                let (id, places, terms, rank) = postcard::from_bytes(head).ok()?;
                 Step::Prepare(Prepare { id, places, terms, rank, borrowed, words })
             }
             [b"COMMIT", head, changes] => Step::Commit { id: id(head)?, changes },
@@ -179,17 +174,13 @@ impl Sender {
         self,
         cx: &mut Context<'_>,
         request: &RequestWriter,
-        prepare: (DatabaseMaps, Option<Terms>, Option<Rank>, &[u8]),
+        prepare: (DatabaseMaps, Terms, Rank, &[u8]),
         proto: Proto,
         patience_us: u64,
     ) -> StepId {
         let (call, (places, terms, rank, borrowed)) = (cx.new_step_id(), prepare);
-        let head: Vec<u8> = match (terms, rank) {
-            (Some(terms), Some(rank)) => encode(&(self.id, places, terms, rank)),
-            (Some(terms), None) => encode(&(self.id, places, terms)),
-            (None, _) => encode(&(self.id, places)),
-        };
-        let overtakes: bool = terms.is_some_and(|terms| terms.pass == Pass::Repeat);
+        let head: Vec<u8> = encode(&(self.id, places, terms, rank));
+        let overtakes: bool = terms.pass == Pass::Repeat;
         request.with_words(&[b"PREPARE", &head, borrowed], |words| {
             self.send(cx.lane, call, (words, proto), overtakes, patience_us)
         });

@@ -54,12 +54,11 @@ pub(super) enum NoTrial {
 
 /// The time at which a participant runs its commands. If possible, that is the time that the coordinator proposes, so that
 /// no participant has to run them again. It never precedes a write that the commands can see.
-pub(super) fn time_of_trial(cx: &Context<'_>, terms: Option<Terms>) -> u64 {
+pub(super) fn time_of_trial(cx: &Context<'_>, terms: Terms) -> u64 {
     let (own_ms, written_ms) = (cx.lane.view.now.wall_ms, cx.replica.hlc.last().wall_ms());
     match terms {
-        None => own_ms,
-        Some(Terms { pass: Pass::Repeat, time_ms }) => time_ms.min(own_ms + AHEAD_MS_MAX),
-        Some(Terms { time_ms, .. }) => time_ms
+        Terms { pass: Pass::Repeat, time_ms } => time_ms.min(own_ms + AHEAD_MS_MAX),
+        Terms { time_ms, .. } => time_ms
             .max(written_ms.min(own_ms))
             .clamp(own_ms.saturating_sub(TIME_OFFSET_MS_MAX), own_ms + TIME_OFFSET_MS_MAX),
     }
