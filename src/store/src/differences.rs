@@ -29,11 +29,11 @@ pub const LISTED_BYTES: usize = 16;
 
 /// Encodes an entry of a manifest.
 #[inline]
-pub fn encode_listed(hash: u64, fingerprint: u64) -> [u8; LISTED_BYTES] {
-    (u128::from(fingerprint) << 64 | u128::from(hash)).to_le_bytes()
+pub fn encode_listed(hash: u64, digest: u64) -> [u8; LISTED_BYTES] {
+    (u128::from(digest) << 64 | u128::from(hash)).to_le_bytes()
 }
 
-/// Returns the key hash and the fingerprint in an entry of a manifest.
+/// Returns the key hash and the digest in an entry of a manifest.
 #[inline]
 pub fn decode_listed(listed: &[u8; LISTED_BYTES]) -> (u64, u64) {
     (u128::from_le_bytes(*listed) as u64, (u128::from_le_bytes(*listed) >> 64) as u64)

@@ -10,7 +10,7 @@
 //! Commands only note the keys that they *touch*. [`Keyspace::settle`] updates the deadlines of those keys when the operation has
 //! ended, so no transaction ever has to undo a deadline.
 //!
-//! A key has no deadline below [level 7](ringdove_core::ids::Level::IDLE_DEADLINES), and from then on until it is used or a sweep finds it. The primary then
+//! A key that an old release has stored has no deadline until it is used or a sweep finds it. Until then, the primary
 //! relies on the uses that it has seen itself. It cannot know which reads an earlier primary has answered, so it counts the idle
 //! time from its own promotion at the earliest.
 
@@ -28,7 +28,6 @@ use crate::index::IndexPosition;
 use crate::keyspace::Keyspace;
 use crate::usage::{TICK_MS_MAX, Usage};
 use crate::{EntryKind, EntryView};
-use deadlines::are_kept;
 use ringdove_core::ids::MapId;
 use ringdove_core::key::KeyRef;
 use ringdove_core::mutants::Mutant;
@@ -63,12 +62,6 @@ impl IdleTime {
     fn is_covered(self, used_ms: u64, deadline_ms: u64) -> bool {
         (self.earliest_deadline(used_ms)..=self.latest_deadline(used_ms)).contains(&deadline_ms)
     }
-
-    /// Whether two times are in the same eighth of the idle time.
-    fn is_same_step(self, one_ms: u64, other_ms: u64) -> bool {
-        let step_ms: u64 = (self.0 / 8).max(1);
-        one_ms / step_ms == other_ms / step_ms
-    }
 }
 
 /// A map with an idle time, as one operation sees it.
@@ -87,7 +80,7 @@ impl<'a> IdleMap<'a> {
     }
 
     fn deadline_ms(self, key: &[u8]) -> Option<u64> {
-        are_kept(self.keys).then(|| self.keys.shard.idle_deadline_ms(self.keys.arena, self.map, key))?
+        self.keys.shard.idle_deadline_ms(self.keys.arena, self.map, key)
     }
 
     /// The key's deadline, if a use at `used_ms` can leave it as it is.
@@ -106,7 +99,7 @@ impl<'a> IdleMap<'a> {
     #[inline(never)]
     fn has_ended(self, key: &[u8], usage: Usage) -> bool {
         let deadline_ms: u64 = match self.keys.touched.as_ref().and_then(|all| all.get(self.map, key)) {
-            Some(Touch::Read | Touch::Seen | Touch::Written | Touch::WrittenAt(_)) => return false,
+            Some(Touch::Read | Touch::Written | Touch::WrittenAt(_)) => return false,
             Some(Touch::Until(deadline_ms)) => deadline_ms,
             Some(Touch::Removed) | None => match self.deadline_ms(key) {
                 Some(deadline_ms) => deadline_ms,
@@ -124,13 +117,8 @@ impl<'a> IdleMap<'a> {
         // The bug measures from the previous use instead of the previous record.
         if self.keys.mutation.is(Mutant::SkipBusyKeys) && usage.idle_ms(now_ms) <= self.idle.0 / 4 {
             return false;
-        } else if are_kept(self.keys) {
-            return self.keys.touched.is_some() || self.covering_deadline_ms(key, now_ms).is_none();
         }
-        // Both times are rounded to the ticks in which uses are counted.
-        let [used_ms, read_ms] = [usage, Usage::new(now_ms)].map(|it| now_ms - it.idle_ms(now_ms));
-        let is_seen_here: bool = used_ms > self.keys.shard.serving_since_ms();
-        used_ms != read_ms && !(is_seen_here && self.idle.is_same_step(used_ms, read_ms))
+        self.keys.touched.is_some() || self.covering_deadline_ms(key, now_ms).is_none()
     }
 }
 
@@ -171,11 +159,8 @@ impl Keyspace<'_> {
     #[inline(never)]
     pub(crate) fn touch_by_read(&mut self, key: &KeyRef<'_>, usage: Usage) {
         let Some(map) = IdleMap::of(self, key.map).filter(|_| self.may_expire) else { return };
-        let is_new = || self.touched.as_ref().is_none_or(|all| all.get(key.map, key.key).is_none());
         if map.must_record_read(key.key, usage) {
             Touched::note(&mut self.touched, key.map, key.key, Touch::Read);
-        } else if self.undo_log.is_some() && !are_kept(self) && is_new() {
-            Touched::note(&mut self.touched, key.map, key.key, Touch::Seen);
         }
     }
 

@@ -326,8 +326,7 @@ impl<'a> Keyspace<'a> {
     ) -> Version {
         self.log_deferred_pages();
         let (found, value) = (self.shard.find(self.arena, &key), Value::from(value));
-        let is_large: bool = value.elements.is_some()
-            || (value.large.is_some() && self.context.level >= Level::SHARED_STRINGS);
+        let is_large: bool = value.elements.is_some() || value.large.is_some();
         self.put_at(found, key, value, expire_at_ms, is_large.then_some(&source))
     }
 

@@ -6,7 +6,6 @@ use crate::usage::Usage;
 use crate::value::paged_string::{PAGE_BYTES, PageNumber, push_page};
 use crate::value::string::StringValue;
 use crate::{EntryKind, Value};
-use ringdove_core::ids::Level;
 use ringdove_core::key::KeyRef;
 use std::ops::Range;
 
@@ -68,7 +67,7 @@ impl Patched<'_> {
 impl Keyspace<'_> {
     /// Pads the string at `key` with zeros to at least `len_min` bytes, applies `patches`, and sets the absolute expiry
     /// (0 means never). A missing key counts as an empty string. A long string is converted to
-    /// [pages](crate::value::paged_string) if the cluster's level allows that.
+    /// [pages](crate::value::paged_string).
     ///
     /// Returns the number of bytes that were copied. Returns `None`, and changes nothing, if a transaction has no
     /// [room](Keyspace::room_bytes) for a conversion: the whole string stays in memory until the transaction ends.
@@ -88,7 +87,7 @@ impl Keyspace<'_> {
         let old: StringValue<'_> = old.expect("the caller has checked the kind");
         let len: usize = old.len().max(len_min).max(patches.last().map_or(0, |last| last.range().end));
         let (new, mut bytes) = (Patched { old, patches, len }, Vec::new());
-        if !old.is_paged() && (len < PAGED_BYTES_MIN || self.context.level < Level::PAGED_STRINGS) {
+        if !old.is_paged() && len < PAGED_BYTES_MIN {
             new.read(0..len, &mut bytes);
             self.put_at(found, key, Value::string(&bytes), expire_at_ms, None);
             return Some(len);

@@ -6,7 +6,7 @@
 //! # Layout
 //!
 //! All numbers are little-endian. Every record opens with `operation u8, kind u8, map u16`; `kind` is zero unless the
-//! operation is a put, a change or a range delete. "Level" in the table is the cluster's feature level.
+//! operation is a put, a change or a range delete.
 //!
 //! | operation | then |
 //! |---|---|
@@ -15,11 +15,11 @@
 //! | 3 clear | `version u64` |
 //! | 4 expire | `version u64, expire_at_ms u64, key_len u32`, key |
 //! | 5 remember | `version u64` (0), then a [`DedupUpdate`] |
-//! | 6 change | as put, with [changes](crate::elements::packed) of a collection as the value; from level 3 on |
-//! | 7 share | `version u64, expire_at_ms u64, source_map u16, key_len u32, source_len u32`, key, source; from level 3 on |
-//! | 8 range delete | `version u64, expire_at_ms u64, key_len u32, from_len u32, until_len u32`, key, from, until; from level 3 on |
+//! | 6 change | as put, with [changes](crate::elements::packed) of a collection as the value |
+//! | 7 share | `version u64, expire_at_ms u64, source_map u16, key_len u32, source_len u32`, key, source |
+//! | 8 range delete | `version u64, expire_at_ms u64, key_len u32, from_len u32, until_len u32`, key, from, until |
 //!
-//! From level 5 on, a put or a change may have the kind of a [paged string](crate::value::paged_string). From level 7 on, the name
+//! A put or a change may have the kind of a [paged string](crate::value::paged_string). The name
 //! of an element may be longer than a key.
 
 use crate::EntryKind;
@@ -91,7 +91,7 @@ pub enum Effect<'a> {
         version: Version,
     },
     /// The key keeps its value and gets a new expiry. If the version and the expiry are unchanged, the record only
-    /// reports that the key was read, as primaries do below level 7 in a map with an idle time.
+    /// reports that the key was read, which the journals of old releases contain.
     Expire {
         /// The map of the key.
         map: MapId,

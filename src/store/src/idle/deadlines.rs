@@ -12,7 +12,7 @@ use crate::keyspace::Keyspace;
 use crate::record::Effect;
 use crate::usage::Usage;
 use crate::{Arena, EntryKind, EntryView, Shard, Value};
-use ringdove_core::ids::{Level, MapId, Version};
+use ringdove_core::ids::{MapId, Version};
 use ringdove_core::key::KeyRef;
 use ringdove_core::mutants::Mutant;
 use smallvec::SmallVec;
@@ -71,6 +71,7 @@ impl Deadlines {
 
     /// Sets or removes the deadline of a key.
     pub fn set(keys: &mut Keyspace<'_>, key: &KeyRef<'_>, deadline_ms: Option<u64>) {
+        let deadline_ms: Option<u64> = deadline_ms.filter(|_| !keys.mutation.is(Mutant::IgnoreDeadlines));
         let old: Deadlines = keys.shard.deadlines(keys.arena, key.key);
         if old.of(key.map) != deadline_ms {
             let is_unrelated: bool = keys.mutation.is(Mutant::ReadAheadOfDeadline);
@@ -123,9 +124,4 @@ impl Shard {
         let entry = self.get(arena, KeyRef::new(MapId::DEADLINES, name));
         entry.map(|entry| Deadlines::of_value(&entry.value)).unwrap_or_default()
     }
-}
-
-/// Whether the cluster's level has deadlines.
-pub(super) fn are_kept(keys: &Keyspace<'_>) -> bool {
-    keys.context.level >= Level::IDLE_DEADLINES && !keys.mutation.is(Mutant::IgnoreDeadlines)
 }

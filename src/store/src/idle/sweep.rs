@@ -1,7 +1,7 @@
 //! Deletes idle keys that no command looks up, and pairs the remaining keys with deadlines.
 
 use super::IdleMap;
-use super::deadlines::{Deadlines, are_kept};
+use super::deadlines::Deadlines;
 use crate::index::IndexPosition;
 use crate::keyspace::Keyspace;
 use crate::{EntryKind, EntryView};
@@ -91,7 +91,7 @@ impl Sweep<'_, '_> {
             return true;
         }
         let keys: &Keyspace<'_> = self.keys;
-        let entry = keys.shard.get(keys.arena, *key).filter(|_| are_kept(keys) && keys.room_bytes() > 0);
+        let entry = keys.shard.get(keys.arena, *key).filter(|_| keys.room_bytes() > 0);
         let known = entry.zip(IdleMap::of(keys, key.map));
         let deadline_ms: Option<u64> = known.map(|(entry, map)| map.assumed_deadline_ms(entry.usage));
         Deadlines::set(self.keys, key, deadline_ms);

@@ -1,10 +1,9 @@
 //! The keys with an idle time that an operation has used or deleted, and the records that follow from those uses.
 
 use super::IdleMap;
-use super::deadlines::{Deadlines, are_kept};
+use super::deadlines::Deadlines;
 use crate::keyspace::Keyspace;
-use crate::record::Effect;
-use crate::{EntryKind, EntryView, Value};
+use crate::{EntryKind, Value};
 use ringdove_core::ids::MapId;
 use ringdove_core::key::KeyRef;
 use std::collections::BTreeMap;
@@ -13,8 +12,6 @@ use std::collections::BTreeMap;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Touch {
     Read,
-    /// Below level 7, a read that needs no record, but whose only other trace a rollback would erase.
-    Seen,
     Written,
     /// A distributed transaction has committed a write that it had run at this wall time.
     WrittenAt(u64),
@@ -55,7 +52,7 @@ impl Touched {
     /// Adds the deadlines that the commands of a trial have chosen to its records, for [`Touched::adopt_deadlines`].
     pub fn log_chosen_deadlines(&self, keys: &mut Keyspace<'_>) {
         for (key, touch) in self.iter() {
-            if let (Touch::Until(deadline_ms), true) = (touch, are_kept(keys)) {
+            if let Touch::Until(deadline_ms) = touch {
                 let deadlines: Deadlines = Deadlines::default().with(key.map, Some(deadline_ms));
                 let version = keys.hlc.tick(keys.now_ms());
                 keys.log.push(&deadlines.entry(key.key, version).effect());
@@ -86,17 +83,10 @@ impl Touched {
         let now_ms: u64 = keys.now_ms();
         for (key, touch) in self.iter() {
             let entry = keys.shard.get(keys.arena, key).filter(|entry| entry.value.kind() != EntryKind::LOCK);
-            let deadline_ms: Option<u64> = match (entry.zip(IdleMap::of(keys, key.map)), touch) {
+            let deadline_ms: Option<u64> = match (entry.and(IdleMap::of(keys, key.map)), touch) {
                 (None, _) => None,
-                (Some((EntryView { map, expire_at_ms, version, .. }, _)), Touch::Read) if !are_kept(keys) => {
-                    // An earlier build learns of reads only from these records.
-                    let effect = Effect::Expire { map, key: key.key, expire_at_ms, version };
-                    keys.log.push_hashed(&effect, Some(key.hash));
-                    None
-                }
-                _ if !are_kept(keys) => None,
                 (_, Touch::Until(deadline_ms)) => Some(deadline_ms),
-                (Some((_, map)), _) => {
+                (Some(map), _) => {
                     let used_ms: u64 =
                         if let Touch::WrittenAt(at_ms) = touch { at_ms.min(now_ms) } else { now_ms };
                     Some(map.covering_deadline_ms(key.key, used_ms).unwrap_or(map.idle.new_deadline(used_ms)))

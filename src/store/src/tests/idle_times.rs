@@ -1,7 +1,6 @@
 //! Tests of the deadlines of keys in maps with an idle time.
 
 use super::*;
-use ringdove_core::ids::Level;
 
 const KEY: &[u8] = b"session";
 
@@ -16,17 +15,11 @@ fn with_idle_times(idle_ms: [u64; 2]) -> Primary {
 }
 
 impl Primary {
-    /// Runs one operation in a cluster at this level.
-    fn operate_at<R>(&mut self, level: Level, run: impl FnOnce(&mut Keyspace<'_>) -> R) -> R {
+    fn operate<R>(&mut self, run: impl FnOnce(&mut Keyspace<'_>) -> R) -> R {
         let mut keys: Keyspace<'_> = self.keyspace();
-        keys.context.level = level;
         let result: R = run(&mut keys);
         keys.settle();
         result
-    }
-
-    fn operate<R>(&mut self, run: impl FnOnce(&mut Keyspace<'_>) -> R) -> R {
-        self.operate_at(Level::NEWEST, run)
     }
 
     fn create(&mut self, map: MapId) -> Version {
@@ -68,17 +61,15 @@ fn a_key_ends_within_a_quarter_after_its_idle_time_whenever_it_was_last_read() {
 
 #[test]
 fn a_busy_key_has_eight_records_per_idle_time() {
-    for level in [Level(6), Level::NEWEST] {
-        let mut primary = with_idle_times([8_000, 0]);
-        primary.operate_at(level, |keys| keys.put(KeyRef::new(SESSIONS, KEY), Value::string(b"v"), 0));
-        primary.log.clear();
-        for _ in 0..800 {
-            primary.advance_ms(100);
-            assert!(primary.operate_at(level, |keys| keys.get(KeyRef::new(SESSIONS, KEY)).is_some()));
-        }
-        assert!((70..=80).contains(&primary.log.count()), "{} records at level {level}", primary.log.count());
-        assert_eq!(primary.shard.has_deadlines(), level == Level::NEWEST);
+    let mut primary = with_idle_times([8_000, 0]);
+    primary.create(SESSIONS);
+    primary.log.clear();
+    for _ in 0..800 {
+        primary.advance_ms(100);
+        assert!(primary.operate(|keys| keys.get(KeyRef::new(SESSIONS, KEY)).is_some()));
     }
+    assert!((70..=80).contains(&primary.log.count()), "{} records", primary.log.count());
+    assert!(primary.shard.has_deadlines());
 }
 
 #[test]
@@ -158,9 +149,11 @@ fn a_deadline_that_a_trial_has_chosen_applies_at_the_commit() {
 }
 
 #[test]
-fn a_key_from_an_earlier_level_gets_the_deadline_of_its_last_use() {
+fn a_key_without_a_deadline_gets_the_deadline_of_its_last_use() {
     let mut primary = Primary::new();
-    primary.operate_at(Level(6), |keys| keys.put(KeyRef::new(SESSIONS, KEY), Value::string(b"v"), 0));
+    // The write is not settled.
+    primary.keyspace().put(KeyRef::new(SESSIONS, KEY), Value::string(b"v"), 0);
+    assert!(!primary.shard.has_deadlines());
     primary.advance_ms(6_000);
     primary.sweep();
     primary.shard.begin_serving_reads(primary.now);
