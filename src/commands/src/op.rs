@@ -362,9 +362,9 @@ const FLAG_MAY_HAVE_RUN: u8 = 8;
 const FLAG_RELAY: u8 = 16;
 /// The operation may block until a key is written, or is part of a command that may.
 const FLAG_WAITS: u8 = 32;
-/// A write with this flag is idempotent, and a read is [tentative](Op::is_tentative). Builds before 0.4.0 ignore the flag on a read.
+/// A write with this flag is idempotent, and a read is [tentative](Op::is_tentative).
 const FLAG_REPEATABLE: u8 = 64;
-/// Reads do not count as uses. Exists since level 4.
+/// Reads do not count as uses.
 const FLAG_NO_TOUCH: u8 = 128;
 const HEAD: usize = 5;
 const FLAGS_AT: usize = 4;
@@ -460,13 +460,7 @@ impl OwnedOp {
     }
 
     /// Appends a [`Trailer`] to an operation that has none.
-    pub fn add_trailer(
-        &mut self,
-        epoch: Epoch,
-        origin: Option<Origin>,
-        chain: Option<ChainId>,
-        needs: &[u64],
-    ) {
+    pub fn add_trailer(&mut self, epoch: Epoch, origin: Origin, chain: Option<ChainId>, needs: &[u64]) {
         Trailer::encode(&mut self.encoded, epoch, origin, chain, needs);
     }
 
@@ -487,11 +481,6 @@ impl OwnedOp {
             self.encoded.drain(HEAD..HEAD + TAG);
         }
         self.encoded[FLAGS_AT] &= !(FLAG_EXACTLY_ONCE | FLAG_MAY_HAVE_RUN);
-    }
-
-    /// Lets the operation's reads count as uses, for a receiver that may not know `CLIENT NO-TOUCH`.
-    pub fn clear_no_touch(&mut self) {
-        self.encoded[FLAGS_AT] &= !FLAG_NO_TOUCH;
     }
 
     /// Sets whether a receiver that isn't the primary should forward the operation. A sender asks for this when it has

@@ -14,8 +14,8 @@ impl Origin {
     }
 }
 
-/// The end of an encoded operation: `[epoch u64, [origin u64, [chain u64, [needed request u64]…]]]`, in little-endian. It is empty unless the
-/// operation has been forwarded. The epoch exists since level 6, and the rest since level 7.
+/// The end of an encoded operation: `[epoch u64, origin u64, [chain u64, [needed request u64]…]]`, in little-endian. It is empty unless the
+/// operation has been forwarded.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Trailer<'a>(&'a [[u8; 8]]);
 
@@ -30,18 +30,16 @@ impl<'a> Trailer<'a> {
         self.0.as_flattened()
     }
 
-    /// Appends a trailer. A `chain` requires an `origin`, and `needs` must be empty without a `chain`.
+    /// Appends a trailer. `needs` must be empty without a `chain`.
     pub(crate) fn encode(
         out: &mut Vec<u8>,
         epoch: Epoch,
-        origin: Option<Origin>,
+        origin: Origin,
         chain: Option<ChainId>,
         needs: &[u64],
     ) {
         out.extend_from_slice(&epoch.0.to_le_bytes());
-        if let Some(origin) = origin {
-            out.extend_from_slice(&origin.0.to_le_bytes());
-        }
+        out.extend_from_slice(&origin.0.to_le_bytes());
         if let Some(chain) = chain {
             [chain.0].iter().chain(needs).for_each(|number| out.extend_from_slice(&number.to_le_bytes()));
         }

@@ -9,7 +9,6 @@ use ringdove_commands::command::{
     CollectionRead, CommandError, Execution, LOOKUP_STEPS, REPLY_BYTES_MAX, ScanArgs, VISIT_STEPS,
 };
 use ringdove_core::glob::Glob;
-use ringdove_core::ids::Level;
 use ringdove_core::key::KeyRef;
 use ringdove_core::limits::{KEY_BYTES_MAX, OPERATION_BYTES_MAX};
 use ringdove_core::resp::ReplyWriter;
@@ -166,8 +165,7 @@ impl Changes {
 /// The most bytes of a set's member, a sorted set's member or the name of a hash field.
 pub(super) fn name_bytes_max(context: &KeyspaceContext<'_>) -> usize {
     let Limits { key_bytes_max, value_bytes_max, .. } = context.limits;
-    (if context.level >= Level::LONG_ELEMENTS { value_bytes_max.max(key_bytes_max) } else { key_bytes_max })
-        as usize
+    value_bytes_max.max(key_bytes_max) as usize
 }
 
 /// Checks the size of an element whose name is longer than a key may be.
@@ -183,13 +181,7 @@ fn check_long_name(
     if name_bytes <= bytes_max {
         return Ok(());
     }
-    let until: String = match context.level < Level::LONG_ELEMENTS {
-        true => format!(" until all nodes run ringdove {}", Level::LONG_ELEMENTS.release()),
-        false => String::new(),
-    };
-    Err(CommandError::limit(format_args!(
-        "field or member exceeds maximum allowed size ({bytes_max} bytes){until}"
-    )))
+    Err(CommandError::limit(format_args!("field or member exceeds maximum allowed size ({bytes_max} bytes)")))
 }
 
 /// If the reply that begins at `start` has become too long, removes it from the output and returns an error.

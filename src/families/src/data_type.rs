@@ -15,8 +15,6 @@ pub struct DataType {
     pub kind: EntryKind,
     /// How values are stored. Recovery may merge two replicas element by element, so readers must accept any elements.
     pub shape: Shape,
-    /// The level from which nodes know the type, and what error messages call its values.
-    pub level: (Level, &'static str),
     /// The group of the type's commands, with their ACL category and the class of their keyspace events.
     pub group: Group,
     /// The reply to OBJECT ENCODING: the encoding that Redis would use.
@@ -31,6 +29,9 @@ pub struct DataType {
     /// A command whose reply shows the contents of the value at `$key`, for the same test.
     pub example_read: &'static str,
 }
+
+/// The types that the previous release lacks, each with the level from which nodes know it, and what error messages call its values.
+const NEW_TYPES: &[(EntryKind, Level, &str)] = &[];
 
 /// The types by number. Building this array also checks the registration at compile time.
 pub(crate) static BY_NUMBER: [Option<&DataType>; EntryKind::COUNT_MAX] = {
@@ -60,15 +61,23 @@ impl DataType {
         BY_NUMBER[usize::from(kind.number())].expect("the data type is listed in `FAMILIES`")
     }
 
+    /// The level from which nodes know the type, and what error messages call its values.
+    #[inline]
+    pub fn level(&self) -> (Level, &'static str) {
+        let new = NEW_TYPES.iter().find(|&&(kind, ..)| kind == self.kind);
+        new.map_or((Level::OLDEST, self.name), |&(_, level, values)| (level, values))
+    }
+
     /// Refuses to create a value while some node of the cluster may not know the type. `Changes` calls this itself.
     #[inline]
     pub(crate) fn check_level(&self, e: &Execution<'_, '_>) -> Result<(), CommandError> {
-        if e.keys.context().level >= self.level.0 { Ok(()) } else { Err(self.needs_upgrade()) }
+        if e.keys.context().level >= self.level().0 { Ok(()) } else { Err(self.needs_upgrade()) }
     }
 
     #[cold]
     fn needs_upgrade(&self) -> CommandError {
-        let (release, values) = (self.level.0.release(), self.level.1);
+        let (level, values) = self.level();
+        let release: &str = level.release();
         CommandError::limit(format_args!(
             "{values} can be used once all nodes of the cluster run ringdove {release}"
         ))

@@ -87,7 +87,7 @@ pub fn install() {
     command::install(
         FAMILIES.iter().map(Family::rows),
         |kind| DataType::of(kind).name,
-        |kind| DataType::of(kind).level.0,
+        |kind| DataType::of(kind).level().0,
         stream::waiting::READS,
     );
 }

@@ -30,7 +30,7 @@ impl<'a> Decoded<'a> {
 
     /// Checks that the cluster will accept the value.
     pub fn check(&self, capabilities: Capabilities) -> Result<(), Reason> {
-        let (level, values) = DataType::of(self.dumped.kind).level;
+        let (level, values) = DataType::of(self.dumped.kind).level();
         if level > capabilities.level {
             return Err(values.into());
         }

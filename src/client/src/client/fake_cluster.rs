@@ -465,7 +465,7 @@ impl State {
                         replies.iter().map(|(index, reply)| gather.on_reply(*index, reply)).collect();
                     if replies.is_empty() || steps.contains(&Step::Done) {
                         let mut reply = Vec::new();
-                        gather.write_reply(self.table.level, &mut reply);
+                        gather.write_reply(&mut reply);
                         return ok(reply);
                     }
                 }

@@ -43,7 +43,7 @@ const LIMITS: &[Limit] = &[
     },
     Limit {
         name: "the size of a field or a member",
-        remedy: "Upgrade all nodes to 0.5.0 or later. From then on, --max-value-size is the limit, which allows up to 64 MiB.",
+        remedy: "Raise --max-value-size, which allows up to 64 MiB.",
         errors: &["ERR field or member exceeds maximum"],
     },
     Limit {

@@ -14,7 +14,7 @@ use super::table::type_name;
 use super::work::estimates;
 use ringdove_core::database::{DATABASES, Spread};
 use ringdove_core::glob::{Glob, WILDCARD_BYTES_MAX, wildcard_len};
-use ringdove_core::ids::{Level, MapId, SLOT_COUNT, Slot};
+use ringdove_core::ids::{MapId, SLOT_COUNT, Slot};
 use ringdove_core::key_spec::KeySpec;
 use ringdove_core::number::parse_integer;
 use ringdove_core::resp::{Proto, ReplyWriter};
@@ -44,7 +44,6 @@ pub(in crate::command) const SPECS: &[CommandSpec] = &[
         .with_work(estimates::ALL_MAPS)
         .with_events(Events::Silent),
     CommandSpec::session(Group::SERVER, "swapdb", 3, Flags::WRITE.and(Flags::FAST), SessionOp::SwapDb, "4.0.0", "Exchange the contents of two databases, for all clients").logged()
-        .with_level(Level::DATABASES, "Databases other than 0")
         .with_categories(&["keyspace", "dangerous"]),
     per_partition(Group::SERVER, "flushdb", -1, FLUSH, flush_one, Gathering::AllOk, "1.0.0", "Empty the selected database, on all nodes").logged()
         .with_categories(&["keyspace", "dangerous"])

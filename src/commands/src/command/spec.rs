@@ -497,7 +497,7 @@ impl CommandSpec {
             target_database: None,
             key_use: KeyUse::DEFAULT,
             categories: None,
-            level: (Level::FIRST, ""),
+            level: (Level::OLDEST, ""),
         }
     }
 

@@ -3,7 +3,7 @@
 use super::filter::Filter;
 use super::header::{Hashes, Header, Layer, Request};
 use super::insertion::Insertion;
-use super::{BLOOM, G, LEVEL, TYPE};
+use super::{BLOOM, G};
 use crate::arguments::optional;
 use crate::collections::{Changes, collection_at};
 use crate::estimates::bytes_of;
@@ -29,7 +29,7 @@ const EXPANSION_MAX: i64 = 32_768;
 
 /// A row whose keyspace event has the name of the command.
 const fn row(name: &'static str, arity: i16, flags: Flags, exec: Exec, summary: &'static str) -> CommandSpec {
-    let spec = CommandSpec::key(G, name, arity, flags, exec, "8.0.0", summary).with_level(LEVEL.0, LEVEL.1);
+    let spec = CommandSpec::key(G, name, arity, flags, exec, "8.0.0", summary);
     if flags.has(Flags::WRITE) {
         spec.with_events(Events::Changed(name)).with_key_use(KeyUse::INSERT)
     } else {
@@ -144,7 +144,6 @@ fn insert_options(args: &[&[u8]]) -> Result<(Option<Request>, usize), CommandErr
 /// Checks that a new filter will fit when it is full, although only its header is stored at first.
 fn create(e: &Execution<'_, '_>, header: Header) -> Result<(Filter<'static>, Changes), CommandError> {
     let (filter, changes) = Filter::create(header);
-    TYPE.check_level(e)?;
     e.reserve(e.key(1), filter.header.sum(Layer::stored_bytes) as usize).map(|()| (filter, changes))
 }
 

@@ -18,7 +18,6 @@ pub use patch::Patch;
 
 use crate::DataType;
 use ringdove_commands::command::Group;
-use ringdove_core::ids::Level;
 use ringdove_core::notifications::Classes;
 use ringdove_store::elements::Order;
 use ringdove_store::{EntryKind, Shape};
@@ -26,13 +25,11 @@ use ringdove_store::{EntryKind, Shape};
 /// The kind of Bloom filters.
 pub const BLOOM: EntryKind = EntryKind::new(9);
 const G: Group = Group::of_type("bf", "@bloom", Classes::MODULE, &[BLOOM]);
-const LEVEL: (Level, &str) = (Level::MODULE_TYPES, "Bloom filters");
 
 pub(crate) const TYPE: DataType = DataType {
     name: "MBbloom--",
     kind: BLOOM,
     shape: Shape::Elements(Order::Name),
-    level: LEVEL,
     group: G,
     encoding: |_| "raw",
     rdb: Some(&rdb::RDB),

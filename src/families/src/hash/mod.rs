@@ -8,7 +8,6 @@ pub(super) mod rdb;
 use crate::DataType;
 use crate::collections::is_listpack;
 use ringdove_commands::command::{ElementArg, Group};
-use ringdove_core::ids::Level;
 use ringdove_core::notifications::Classes;
 use ringdove_store::elements::Order;
 use ringdove_store::{EntryKind, Shape};
@@ -21,7 +20,6 @@ pub(crate) const TYPE: DataType = DataType {
     name: "hash",
     kind: HASH,
     shape: Shape::Elements(Order::Hash),
-    level: (Level::COLLECTIONS, "this type of value"),
     group: G,
     encoding: |value| if is_listpack(value) { "listpack" } else { "hashtable" },
     rdb: Some(&rdb::RDB),

@@ -27,7 +27,6 @@ mod work;
 
 use crate::DataType;
 use ringdove_commands::command::Group;
-use ringdove_core::ids::Level;
 use ringdove_core::notifications::Classes;
 use ringdove_store::elements::Order;
 use ringdove_store::{EntryKind, Shape};
@@ -35,7 +34,6 @@ use ringdove_store::{EntryKind, Shape};
 /// The kind of JSON documents.
 pub const JSON: EntryKind = EntryKind::new(8);
 const G: Group = Group::of_type("json", "@json", Classes::MODULE, &[JSON]);
-const LEVEL: (Level, &str) = (Level::MODULE_TYPES, "JSON documents");
 
 /// The most arrays and objects that may enclose each other.
 const DEPTH_MAX: usize = 128;
@@ -44,7 +42,6 @@ pub(crate) const TYPE: DataType = DataType {
     name: "ReJSON-RL",
     kind: JSON,
     shape: Shape::Elements(Order::Name),
-    level: LEVEL,
     group: G,
     encoding: |_| "raw",
     rdb: Some(&rdb::RDB),

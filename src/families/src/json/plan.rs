@@ -1,9 +1,9 @@
 //! The complete change of one document. Once a plan has been checked, applying it cannot fail.
 
+use super::JSON;
 use super::builder::Builder;
 use super::document::Document;
 use super::layout::Name;
-use super::{JSON, TYPE};
 use crate::collections::remove_range;
 use ringdove_commands::command::{CommandError, Execution};
 use ringdove_core::key::KeyRef;
@@ -29,7 +29,6 @@ impl Plan {
     }
 
     pub fn check(&self, e: &Execution<'_, '_>) -> Result<(), CommandError> {
-        TYPE.check_level(e)?;
         e.check_value_len(self.built.longest_bytes)
     }
 

@@ -10,7 +10,7 @@ use ringdove_commands::command::{
     CommandError, CommandSpec, Events, Execution, Flags, Gathering, Group, KeyUse, REPLY_BYTES_MAX, ScanArgs,
     SessionOp, per_partition, reply_page,
 };
-use ringdove_core::ids::{Level, MapId};
+use ringdove_core::ids::MapId;
 use ringdove_core::number::parse_integer;
 use ringdove_core::resp::ReplyWriter;
 use ringdove_store::ScanLimit;
@@ -31,11 +31,9 @@ pub(crate) const SPECS: &[CommandSpec] = &[
     CommandSpec::key(Group::RINGDOVE, "rd.piece", -4, FLAGS, piece, "0.1.1", "Read a part of a collection, as `ringdove backup` does")
         .with_work(estimates::PIECE),
     CommandSpec::key(Group::RINGDOVE, "rd.limits", 2, Flags::READONLY.and(Flags::FAST).and(Flags::AT_PRIMARY), limits, "0.2.0", "Report the largest key and the largest value that the primary of a key accepts"),
-    CommandSpec::key(Group::RINGDOVE, "rd.maxmember", 2, Flags::READONLY.and(Flags::FAST).and(Flags::AT_PRIMARY), max_member, "0.5.0", "Report the largest member of a set or a sorted set, and the largest name of a hash field, that the primary of a key accepts")
-        .with_level(Level::LONG_ELEMENTS, "Members that are longer than keys"),
+    CommandSpec::key(Group::RINGDOVE, "rd.maxmember", 2, Flags::READONLY.and(Flags::FAST).and(Flags::AT_PRIMARY), max_member, "0.5.0", "Report the largest member of a set or a sorted set, and the largest name of a hash field, that the primary of a key accepts"),
     CommandSpec::key(Group::RINGDOVE, "rd.idleuntil", 3, Flags::WRITE.and(Flags::FAST), idle_until, "0.5.0", "Set the time at which a key of a map with an idle time ends unless it is used, as `ringdove restore` does")
-        .with_events(Events::Silent)
-        .with_level(Level::IDLE_DEADLINES, "Restored idle times"),
+        .with_events(Events::Silent),
     observer("rd.observe", Flags::NONE, "Read the log of a partition, or take a cut. For internal use"),
     observer("rd.follow", Flags::WRITE.and(Flags::REPEATABLE), "Write to a partition of a standby. For internal use")
         .with_events(Events::Silent),
@@ -46,7 +44,6 @@ pub(crate) const SPECS: &[CommandSpec] = &[
 const fn observer(name: &'static str, flags: Flags, summary: &'static str) -> CommandSpec {
     let flags: Flags = flags.and(Flags::OBSERVER).and(Flags::ADMIN).and(Flags::NOSCRIPT);
     CommandSpec::session(Group::RINGDOVE, name, 3, flags, SessionOp::Observer, "0.3.0", summary)
-        .with_level(Level::OBSERVERS, "Backups of one moment and standby clusters")
 }
 
 /// `RD.LIMITS key` replies with the maximum bytes of a key and of a value.
@@ -58,7 +55,7 @@ fn limits(e: &mut Execution<'_, '_>) -> Result<(), CommandError> {
     Ok(())
 }
 
-/// `RD.MAXMEMBER key` replies with the maximum bytes of a member. Below the command's level, members have the limit of keys.
+/// `RD.MAXMEMBER key` replies with the maximum bytes of a member.
 fn max_member(e: &mut Execution<'_, '_>) -> Result<(), CommandError> {
     e.reply.count(crate::collections::name_bytes_max(e.keys.context()) as u64);
     Ok(())

@@ -7,7 +7,6 @@ mod work;
 
 use crate::DataType;
 use ringdove_commands::command::{ElementArg, Group, Until};
-use ringdove_core::ids::Level;
 use ringdove_core::notifications::Classes;
 use ringdove_store::elements::Order;
 use ringdove_store::{EntryKind, Shape};
@@ -21,7 +20,6 @@ pub(crate) const TYPE: DataType = DataType {
     name: "list",
     kind: LIST,
     shape: Shape::Elements(Order::Name),
-    level: (Level::COLLECTIONS, "this type of value"),
     group: G,
     encoding: |_| "quicklist",
     rdb: Some(&rdb::RDB),

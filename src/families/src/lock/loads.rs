@@ -9,7 +9,6 @@ use crate::string::entry::{reply_range, string_at};
 use ringdove_commands::command::{
     AwaitedKeys, CommandError, CommandSpec, Events, Exec, Execution, Flags, Group, Until,
 };
-use ringdove_core::ids::Level;
 use ringdove_core::key::KeyRef;
 use ringdove_core::timeout::Timeout;
 use ringdove_store::value::lock::Lock;
@@ -28,14 +27,11 @@ pub(crate) const SPECS: &[CommandSpec] = &[
 
 const fn row(name: &'static str, arity: i16, exec: Exec, summary: &'static str) -> CommandSpec {
     let flags: Flags = Flags::WRITE.and(Flags::FAST).and(Flags::KEEPS_RESERVATIONS).and(Flags::NOSCRIPT);
-    CommandSpec::key(Group::RINGDOVE, name, arity, flags, exec, "0.4.0", summary)
-        .with_events(Events::Silent)
-        .with_level(Level::LOADS, "Loads of missing keys")
+    CommandSpec::key(Group::RINGDOVE, name, arity, flags, exec, "0.4.0", summary).with_events(Events::Silent)
 }
 
 /// `RD.LOAD key owner lease-ms wait-ms` replies with `[value, null]`, with `[null, ticket]`, or with null after the wait.
 fn load(e: &mut Execution<'_, '_>) -> Result<(), CommandError> {
-    e.spec.check_level(e.keys.context().level)?;
     let (key, owner): (KeyRef<'_>, &[u8]) = (e.key(1), e.args[2]);
     let (expire_at_ms, wait_ms): (u64, u64) = (lease_end(e, 3)?, lock_wait_ms(e.args)?);
     e.check_value_len(owner.len().saturating_add(Lock::OVERHEAD_BYTES))?;

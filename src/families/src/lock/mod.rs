@@ -6,14 +6,12 @@ pub(super) mod loads;
 
 use crate::DataType;
 use ringdove_commands::command::Group;
-use ringdove_core::ids::Level;
 use ringdove_store::{EntryKind, Shape};
 
 pub(crate) const TYPE: DataType = DataType {
     name: "lock",
     kind: EntryKind::LOCK,
     shape: Shape::Bytes,
-    level: (Level::FIRST, "locks"),
     group: Group::RINGDOVE,
     encoding: |_| "lock",
     rdb: None,

@@ -9,7 +9,6 @@ mod rdb;
 
 use crate::DataType;
 use ringdove_commands::command::{ElementArg, Group};
-use ringdove_core::ids::Level;
 use ringdove_core::notifications::Classes;
 use ringdove_store::elements::Order;
 use ringdove_store::{EntryKind, Shape};
@@ -22,7 +21,6 @@ pub(crate) const TYPE: DataType = DataType {
     name: "set",
     kind: SET,
     shape: Shape::Elements(Order::Hash),
-    level: (Level::COLLECTIONS, "this type of value"),
     group: G,
     encoding: |value| {
         value.collection(SET).filter(order::is_small_integer_set).map_or("hashtable", |_| "intset")

@@ -14,7 +14,6 @@ use crate::DataType;
 use crate::collections::is_listpack;
 use crate::set::SET;
 use ringdove_commands::command::{ElementArg, Group, Until};
-use ringdove_core::ids::Level;
 use ringdove_core::notifications::Classes;
 use ringdove_store::elements::Order;
 use ringdove_store::{EntryKind, Shape};
@@ -30,7 +29,6 @@ pub(crate) const TYPE: DataType = DataType {
     name: "zset",
     kind: SORTED_SET,
     shape: Shape::Elements(Order::Value),
-    level: (Level::COLLECTIONS, "this type of value"),
     group: G,
     encoding: |value| if is_listpack(value) { "listpack" } else { "skiplist" },
     rdb: Some(&rdb::RDB),

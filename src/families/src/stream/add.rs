@@ -4,7 +4,7 @@ use super::args::{self, is};
 use super::reply::{self, DELIVERY_BYTES_MAX};
 use super::trim::{Trim, block_len_max};
 use super::value::{Stream, StreamId, Update};
-use super::{G, TYPE, WRITE, apply, notify, stream_at, work};
+use super::{G, WRITE, apply, notify, stream_at, work};
 use ringdove_commands::command::{CommandError, CommandSpec, Events, Execution, Flags, KeyUse};
 use ringdove_core::mutants::Mutant;
 use ringdove_core::notifications::Classes;
@@ -100,7 +100,6 @@ fn xadd(e: &mut Execution<'_, '_>) -> Result<(), CommandError> {
         return Err(CommandError::err("The ID specified in XADD must be greater than 0-0"));
     }
     check_entry(e, rest)?;
-    TYPE.check_level(e)?;
 
     let trusts_clock = e.keys.mutation.is(Mutant::StreamIdFromClock);
     let (key, now_ms) = (e.key(1), if trusts_clock { e.keys.now_ms() } else { e.keys.monotonic_ms() });

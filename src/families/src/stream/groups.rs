@@ -2,7 +2,7 @@
 
 use super::args::{self, is};
 use super::value::{Group, Header, Stream, StreamId, Update};
-use super::{G, STREAM, TYPE, WRITE, apply, check_name, no_group, stream_at, work};
+use super::{G, STREAM, WRITE, apply, check_name, no_group, stream_at, work};
 use crate::collections::remove_range;
 use ringdove_commands::command::{CommandError, CommandSpec, Events, Execution, Flags, KeyUse, SessionOp};
 use ringdove_core::key::KeyRef;
@@ -89,7 +89,6 @@ impl Options {
 fn create(e: &mut Execution<'_, '_>) -> Result<(), CommandError> {
     let (key, name, options) = (e.key(2), e.args[3], Options::parse(e.args, true)?);
     check_name(e, name)?;
-    TYPE.check_level(e)?;
     let stream =
         stream_at(e.keys, key)?.or(options.makes_stream.then_some(Stream::EMPTY)).ok_or_else(no_stream)?;
     let (header, mut update) = (stream.header(), Update::default());

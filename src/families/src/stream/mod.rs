@@ -28,7 +28,6 @@ pub use value::{Entry, GroupId, Pending, Stream, StreamId};
 
 use crate::DataType;
 use ringdove_commands::command::{self, CommandError, ElementArg, Execution, Flags};
-use ringdove_core::ids::Level;
 use ringdove_core::key::KeyRef;
 use ringdove_core::notifications::Classes;
 use ringdove_store::elements::Order;
@@ -48,7 +47,6 @@ pub(crate) const TYPE: DataType = DataType {
     name: "stream",
     kind: STREAM,
     shape: Shape::Elements(Order::Name),
-    level: (Level::STREAMS, "streams"),
     group: G,
     encoding: |_| "stream",
     rdb: Some(&value::RDB),

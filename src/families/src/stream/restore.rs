@@ -2,7 +2,7 @@
 
 use super::add::entry_fits;
 use super::value::load_parts;
-use super::{STREAM, TYPE, WRITE, stream_at};
+use super::{STREAM, WRITE, stream_at};
 use crate::estimates;
 use crate::rdb::{Items, refusal};
 use ringdove_commands::command::{CommandError, CommandSpec, Events, Execution, Flags, Group};
@@ -17,7 +17,6 @@ pub(crate) const SPECS: &[CommandSpec] = &[
 
 /// Replaces the value at the command's key by a stream.
 pub(super) fn whole(e: &mut Execution<'_, '_>, items: &Items) -> Result<(), CommandError> {
-    TYPE.check_level(e)?;
     let (key, expire_at_ms, limits) = (e.key(1), e.default_expiry(), e.keys.context().limits);
     let mut update = load_parts(None, items.iter(), limits, entry_fits).map_err(refusal)?;
     e.keys.delete(key);
@@ -28,7 +27,6 @@ pub(super) fn whole(e: &mut Execution<'_, '_>, items: &Items) -> Result<(), Comm
 /// `RD.XRESTORE key part [part ...]` creates a stream from its first [parts](load_parts), or adds the next parts. The
 /// commands of Redis cannot rebuild every state, such as a pending entry whose entry was deleted.
 fn parts(e: &mut Execution<'_, '_>) -> Result<(), CommandError> {
-    TYPE.check_level(e)?;
     let (key, expire_at_ms, limits) = (e.key(1), e.default_expiry(), e.keys.context().limits);
     let existing = stream_at(e.keys, key)?;
     let mut update =

@@ -12,7 +12,6 @@ use ringdove_commands::command::{
     AwaitedKeys, CommandError, CommandSpec, Events, Execution, Flags, Gathering, Group, KeyUse, Misses,
     Route, Until, check_unguarded,
 };
-use ringdove_core::ids::Level;
 use ringdove_core::key::KeyRef;
 use ringdove_core::key_spec::KeySpec;
 use ringdove_core::number::parse_integer;
@@ -28,7 +27,6 @@ pub(crate) const SPECS: &[CommandSpec] = &[
     CommandSpec::key(R, "rd.getv", 2, READ.and(Flags::RETURNS_VALUES), getv, "0.1.0", "Read a string together with its version"),
     CommandSpec::key(R, "rd.getwait", 4, READ.and(Flags::RETURNS_VALUES), getwait, "0.4.0", "Wait, for a time in milliseconds, until a string has another version than the given one. Returns the value and its version, which are null and 0 for a missing key")
         .with_misses(Misses::Never)
-        .with_level(Level::LOADS, "Watches of keys")
         .blocking(Timeout::Millis(3), AwaitedKeys::All, Until::Changed),
     CommandSpec::key(R, "rd.version", -2, READ.and(Flags::AT_PRIMARY), version, "0.1.0", "Report the versions of keys, whatever they hold; returns 0 for a missing key")
         .with_key_use(KeyUse::LOOK)
@@ -60,7 +58,6 @@ fn getv(e: &mut Execution<'_, '_>) -> Result<(), CommandError> {
 
 /// `RD.GETWAIT key version wait-ms` replies with null if the key keeps that version. Waiting is no use of the key.
 fn getwait(e: &mut Execution<'_, '_>) -> Result<(), CommandError> {
-    e.spec.check_level(e.keys.context().level)?;
     let known: i64 = integer(e.args[2])?;
     let (key, wait_ms) = (e.key(1), parse_millis(e.args[3]).ok_or(CommandError::NotInteger)?);
     let entry: Option<StringEntry<'_>> = e.keys.peek(key).map(|view| StringEntry::of(&view)).transpose()?;

@@ -25,7 +25,6 @@ mod sketch;
 use crate::DataType;
 use crate::rdb::Codec;
 use ringdove_commands::command::Group;
-use ringdove_core::ids::Level;
 use ringdove_core::number::parse_integer;
 use ringdove_store::{EntryKind, Shape};
 
@@ -37,7 +36,6 @@ pub(crate) const TYPE: DataType = DataType {
     name: "string",
     kind: EntryKind::STRING,
     shape: Shape::Bytes,
-    level: (Level::FIRST, "strings"),
     group: G,
     encoding: |value| match value.len() {
         _ if value.whole_string().and_then(parse_integer).is_some() => "int",
@@ -60,11 +58,10 @@ pub(crate) const TYPE: DataType = DataType {
     example_read: "GET $key",
 };
 
-/// The second form of strings. Below its level, the store keeps every string whole.
+/// The second form of strings.
 pub(crate) const PAGED_TYPE: DataType = DataType {
     kind: EntryKind::PAGED_STRING,
     shape: Shape::Pages,
-    level: (Level::PAGED_STRINGS, "paged strings"),
     encoding: |_| "raw",
     // A decoded string is always whole.
     rdb: Some(&Codec { types: &[], ..rdb::RDB }),

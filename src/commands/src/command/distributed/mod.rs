@@ -33,7 +33,6 @@ pub use trial::{Changes, Trial, TrialError, TrialLimits};
 use super::error::CommandError;
 use super::events::Events;
 use super::spec::{CommandSpec, Flags, Group, SessionOp};
-use ringdove_core::ids::Level;
 
 /// The limit on a transaction's commands, on the values that it lends, and on the effects in each partition, in bytes.
 pub const BYTES_MAX: usize = 16 << 20;
@@ -46,11 +45,9 @@ pub const READ_SPEC: &CommandSpec = &SPECS[1];
 #[rustfmt::skip] // One row per line.
 pub(super) const SPECS: &[CommandSpec] = &[
     CommandSpec::session(Group::RINGDOVE, "rd.tx", -2, Flags::WRITE.and(Flags::DISTRIBUTED).and(Flags::NOSCRIPT), SessionOp::Distributed, "0.2.0", "Run a step of a transaction on several partitions. For internal use")
-        .with_level(Level::TRANSACTIONS, "Transactions on several partitions")
         // Each command of the transaction sends its own events.
         .with_events(Events::Silent),
-    CommandSpec::session(Group::RINGDOVE, "rd.tx_ro", -2, Flags::READONLY.and(Flags::DISTRIBUTED).and(Flags::NOSCRIPT), SessionOp::Distributed, "0.3.0", "As RD.TX, for a transaction that only reads")
-        .with_level(Level::TRANSACTION_TERMS, "Transactions without stored locks"),
+    CommandSpec::session(Group::RINGDOVE, "rd.tx_ro", -2, Flags::READONLY.and(Flags::DISTRIBUTED).and(Flags::NOSCRIPT), SessionOp::Distributed, "0.3.0", "As RD.TX, for a transaction that only reads"),
 ];
 
 /// The error for a transaction that exceeds [`BYTES_MAX`].

@@ -20,7 +20,7 @@ use ringdove_core::acl::User;
 use ringdove_core::clients::ConnectionId;
 use ringdove_core::database::DatabaseMaps;
 use ringdove_core::database::Spread;
-use ringdove_core::ids::{Level, MapId, NodeId, PartitionId, Slot, TableVersion, Version};
+use ringdove_core::ids::{MapId, NodeId, PartitionId, Slot, TableVersion, Version};
 use ringdove_core::key_groups::{KeyGroups, Misfit, common_group};
 use ringdove_core::number::parse_integer;
 use ringdove_core::table::Table;
@@ -350,8 +350,7 @@ impl<'a> Command<'a> {
                 .or_else(|| command.group_slot(spread)),
             // The patterns of SORT name keys in the slot of the sorted key, wherever the result is stored.
             _ if spec.flags.has(Flags::ANY_KEY) => command.common_slot(spread).or_else(|| {
-                let has_patterns: bool =
-                    table.level >= Level::TRANSACTION_TERMS && unnamed_keys(spec, args).is_some();
+                let has_patterns: bool = unnamed_keys(spec, args).is_some();
                 command.keys.first().filter(|_| has_patterns).map(|&(_, key)| spread.slot(key))
             }),
             _ => None,

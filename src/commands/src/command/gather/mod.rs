@@ -11,7 +11,7 @@ use super::scan::ScanArgs;
 use super::spec::{CommandSpec, Flags, Gathering, Route};
 use ringdove_core::database::Spread;
 use ringdove_core::hashed_map::HashedMap;
-use ringdove_core::ids::{Level, MapId, PartitionId};
+use ringdove_core::ids::{MapId, PartitionId};
 use ringdove_core::number::parse_integer;
 use ringdove_core::resp::{Proto, ReplyWriter};
 use smallvec::SmallVec;
@@ -413,8 +413,8 @@ impl Gather {
         }))
     }
 
-    /// Appends the whole reply to `out`. `level` is that of the cluster, any of whose nodes may receive the cursor of a SCAN.
-    pub fn write_reply(&mut self, level: Level, out: &mut Vec<u8>) {
+    /// Appends the whole reply to `out`.
+    pub fn write_reply(&mut self, out: &mut Vec<u8>) {
         if let Some(error) = &self.error {
             out.extend_from_slice(error);
             return;
@@ -431,7 +431,7 @@ impl Gather {
             },
             Parts::FirstValue { value: Some(value), .. } => writer.out.extend_from_slice(value),
             Parts::FirstValue { value: None, .. } => writer.null(),
-            Parts::Scan { wave, scan } => scan.write_reply(wave, self.partition_count, level, &mut writer),
+            Parts::Scan { wave, scan } => scan.write_reply(wave, self.partition_count, &mut writer),
             Parts::Copies(copies) => {
                 let args: Vec<&[u8]> = self.args.iter().map(|arg| &self.text[arg.clone()]).collect();
                 copies.run(self.spec, &args, self.proto, out);

@@ -8,7 +8,7 @@
 use super::{WINDOW, number_of};
 use crate::command::error::REPLY_BYTES_MAX;
 use crate::command::scan::ScanArgs;
-use ringdove_core::ids::{Level, PARTITION_COUNT_MAX};
+use ringdove_core::ids::PARTITION_COUNT_MAX;
 use ringdove_core::resp::{Reply, ReplyLimits, ReplyWriter};
 use std::ops::Range;
 
@@ -211,10 +211,10 @@ impl Scan {
     }
 
     /// Writes the page, once `wave` is empty.
-    pub fn write_reply(&self, wave: &Wave, partition_count: u16, level: Level, writer: &mut ReplyWriter<'_>) {
-        let wave_len: usize = match level >= Level::SCAN_ESTIMATES && !self.has_values {
-            true => self.scanned.partitions_for(self.count, self.position).min(wave.left),
-            false => 1,
+    pub fn write_reply(&self, wave: &Wave, partition_count: u16, writer: &mut ReplyWriter<'_>) {
+        let wave_len: usize = match self.has_values {
+            true => 1,
+            false => self.scanned.partitions_for(self.count, self.position).min(wave.left),
         };
         let next = Cursor { partition: wave.partition, position: self.position, wave_len };
         let next: u64 = if wave.left == 0 { 0 } else { next.encode(partition_count) };

@@ -20,7 +20,6 @@ pub use run::{Environment, ScriptRun, Slice};
 
 use super::events::Events;
 use super::spec::{CommandSpec, Flags, Group, Route, SessionOp};
-use ringdove_core::ids::Level;
 use ringdove_core::key_spec::{Changes, KeySpec, Movable};
 
 /// The group of all commands for scripts and functions.
@@ -71,7 +70,6 @@ const fn caller(
         .with_keys(KeySpec::NONE.and(Movable::Counted(2)))
         .with_changes(changes)
         .with_route(Route::Script(source))
-        .with_level(Level::SCRIPTS, "Scripts and functions")
 }
 
 /// The row of a subcommand of `RD.EVAL`. It lacks `DENYOOM`, so that a script can release a lock when memory is full.

@@ -13,7 +13,7 @@ use crate::command::table::{lookup, resolve};
 use crate::command::transaction::{self, next_command, run_part};
 use crate::op::Op;
 use ringdove_core::database::Spread;
-use ringdove_core::ids::{Level, MapId, Slot};
+use ringdove_core::ids::{MapId, Slot};
 use ringdove_core::limits::OPERATION_BYTES_MAX;
 use ringdove_core::pubsub::{Census, OwnedPublication};
 use ringdove_core::resp::ReplyWriter;
@@ -259,9 +259,6 @@ impl ScriptRun {
         reply: &mut ReplyWriter<'_>,
     ) -> Result<usize, CommandError> {
         let context = keys.context();
-        if context.level < Level::SCRIPTS {
-            return Err(CommandError::NeedsUpgrade("Scripts and functions", Level::SCRIPTS));
-        }
         let spread = context.spread_of(op.map);
         // SWAPDB may have changed the slot of a database since the operation was sent.
         let slot = spread.together().or(slot_of(op.args)?);

@@ -3,7 +3,6 @@
 use super::basic::help;
 use super::secrets;
 use crate::command::spec::{CommandSpec, Flags, Group, SessionOp};
-use ringdove_core::ids::Level;
 
 const ANYONE: Flags = Flags::NOSCRIPT.and(Flags::STALE);
 const ADMIN: Flags = ANYONE.and(Flags::ADMIN);
@@ -48,7 +47,6 @@ const SUBCOMMANDS: &[CommandSpec] = &[
     row("acl|log", -2, ADMIN, AclOp::Log, "6.0.0", "List the latest commands and logins that this node has denied").with_usage("[<count>|RESET]"),
     row("acl|save", 2, ADMIN, AclOp::Save, "6.0.0", "Write the users of the cluster to this node's ACL file").logged(),
     row("acl|setuser", -3, ADMIN, AclOp::SetUser, "6.0.0", "Create or change a user on all nodes").logged()
-        .with_level(Level::USERS, "Changes of users")
         .with_usage("<username> [<rule> ...]")
         .with_secrets(secrets::after_subcommand),
     row("acl|users", 2, ADMIN, AclOp::Users, "6.0.0", "Name the cluster's users"),

@@ -8,7 +8,6 @@ use crate::command::permissions::KeyUse;
 use crate::command::scan::{count_keys_in_slot, get_keys_in_slot};
 use crate::command::spec::{CommandSpec, Flags, Group, Route, SessionOp as Op};
 use crate::command::work::estimates;
-use ringdove_core::ids::Level;
 use ringdove_core::key_spec::KeySpec;
 use ringdove_core::resp::ReplyWriter;
 use ringdove_core::time::Now;
@@ -93,7 +92,6 @@ const CLIENT: &[CommandSpec] = &[
     CommandSpec::session(C, "client|no-evict", 3, ADMIN, Op::ClientNoEvict, "7.0.0", "Switch the flag e that CLIENT LIST shows for this connection; it has no other effect"),
     CommandSpec::session(C, "client|no-touch", 3, NO_SCRIPT, Op::ClientNoTouch, "7.2.0", "Choose whether this connection's reads count as uses of their keys"),
     CommandSpec::session(C, "client|pause", -3, ADMIN, Op::ClientPause, "3.0.0", "Hold back the writes, or all commands, of the clients of all nodes").logged()
-        .with_level(Level::FEEDS, "Pauses of clients")
         .with_usage("<timeout-ms> [WRITE|ALL]"),
     CommandSpec::session(C, "client|reply", 3, NO_SCRIPT, Op::ClientReply, "3.2.0", "Turn this connection's replies on or off, or skip the next one"),
     CommandSpec::session(C, "client|setinfo", 4, NO_SCRIPT, Op::ClientSetInfo, "7.2.0", "Record the client library's name or version, which CLIENT LIST shows"),

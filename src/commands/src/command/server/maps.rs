@@ -3,7 +3,6 @@
 use crate::command::permissions::KeyUse;
 use crate::command::script::management::{CatalogOp, ScriptingOp};
 use crate::command::spec::{CommandSpec, Flags, Group, SessionOp};
-use ringdove_core::ids::Level;
 
 #[rustfmt::skip] // One row per line.
 pub(in crate::command) const SPECS: &[CommandSpec] = &[
@@ -17,5 +16,4 @@ pub(in crate::command) const SPECS: &[CommandSpec] = &[
 const fn row(name: &'static str, arity: i16, op: CatalogOp, summary: &'static str) -> CommandSpec {
     let op = SessionOp::Scripting(ScriptingOp::Catalog(op));
     CommandSpec::session(Group::RINGDOVE, name, arity, Flags::NOSCRIPT, op, "0.4.0", summary)
-        .with_level(Level::MAP_ENCODINGS, "Maps that record their encoding")
 }

@@ -15,8 +15,8 @@ use ringdove_core::limits::OPERATION_BYTES_MAX;
 use ringdove_store::KeyspaceContext;
 use ringdove_store::record::OPERATION_RECORDS_BYTES_MAX;
 
-/// The maximum bytes of records that a transaction or a script may write. At `Level::FIRST`, they must fit in one
-/// message, together with the deduplication record of an exactly-once write.
+/// The maximum bytes of records that a transaction or a script may write. It leaves room for
+/// the deduplication record of an exactly-once write.
 pub(in crate::command) const WRITTEN_BYTES_MAX: usize = OPERATION_RECORDS_BYTES_MAX - (128 << 10);
 /// A transaction of [bounded](CommandSpec::is_bounded) commands is measured only if it has more words or bytes than this.
 /// The most that such a command yields is a key of 64 KiB for two words, as RANDOMKEY does.
@@ -120,7 +120,7 @@ fn may_meet_limit(words: &[&[u8]], parts: &[Part<'_>], context: &KeyspaceContext
 }
 
 /// Whether the records of a command count toward [`WRITTEN_BYTES_MAX`]. The budget bounds those of a metered command on
-/// collections, such as SUNIONSTORE. Nodes that support collections accept the records of an operation in several messages.
+/// collections, such as SUNIONSTORE. The records of such an operation may span several messages.
 fn counts_records(command: &CommandSpec) -> bool {
     !(command.flags.has(Flags::METERED) && command.group.kinds.iter().any(|kind| kind.is_aggregate()))
 }

@@ -9,7 +9,7 @@ mod writes;
 pub(super) use reads::get_arguments;
 
 use super::number::Operation;
-use super::{G, LEVEL, work};
+use super::{G, work};
 use ringdove_commands::command::distributed::excerpt::{self, Excerpt};
 use ringdove_commands::command::{
     CommandSpec, Events, Exec, Flags, Gathering, KeyUse, Route, SessionOp, Work,
@@ -30,9 +30,7 @@ const fn row(
     work: Work,
     summary: &'static str,
 ) -> CommandSpec {
-    let spec = CommandSpec::key(G, name, arity, flags, exec, "8.0.0", summary)
-        .with_work(work)
-        .with_level(LEVEL.0, LEVEL.1);
+    let spec = CommandSpec::key(G, name, arity, flags, exec, "8.0.0", summary).with_work(work);
     if flags.has(Flags::WRITE) { spec.with_events(Events::Changed(name)) } else { spec }
 }
 
