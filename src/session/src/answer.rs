@@ -94,7 +94,7 @@ pub(crate) fn answer(
             cx.reply.bulk_array([b"pong", args.get(1).copied().unwrap_or_default()].iter());
         }
         Op::Select => {
-            cx.session.select(database(args[1])?, cx.host.table().level);
+            cx.session.select(database(args[1])?);
             cx.reply.ok();
         }
         Op::SwapDb => return swap(&args[1..], &mut cx.reply),

@@ -112,7 +112,11 @@ pub trait Backend {
     }
 
     /// The protocol level (a numbered set of protocol features) that all members of the cluster support.
-    fn level(&self) -> Level;
+    #[inline]
+    fn level(&self) -> Level {
+        self.partition_table().level
+    }
+
     /// Runs an operation at its partition, here or at another node.
     ///
     /// Operations that a connection submits to one partition, or to one of the databases 1 to 15, take effect in the order of their submission. Unless the

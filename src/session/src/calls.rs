@@ -31,13 +31,14 @@ use super::host::OpId;
 use crate::awaited::{Awaited, Earlier};
 use ringdove_commands::command::distributed::FlushMark;
 use ringdove_commands::command::{
-    CommandError, CommandSpec, Flags, Gathering, Plan, Route, SessionOp, has_many_slots, plan,
+    CatalogOp, CommandError, CommandSpec, Flags, Gathering, Plan, Route, ScriptingOp, SessionOp,
+    has_many_slots, plan,
 };
 use ringdove_commands::op::{LargeArgs, NO_CLUSTER};
 use ringdove_core::database::Spread;
 use ringdove_core::flow::{FEW_VALUES_MAX, Work};
 use ringdove_core::forget::Forgetting;
-use ringdove_core::ids::{Incarnation, Level, MapId, NodeId, PartitionId, Slot};
+use ringdove_core::ids::{Incarnation, MapId, NodeId, PartitionId, Slot};
 use ringdove_core::loss::{AcceptLossError, Loss};
 use ringdove_core::outcome::{OpOutcome, Unavailable};
 use ringdove_core::pubsub::{Kind, Publication};
@@ -95,7 +96,7 @@ pub(crate) fn begin(
     out: &mut Vec<u8>,
 ) -> Result<Dispatch, CommandError> {
     let Command { spec, map, args, .. } = *command;
-    spec.check_level(backend.level()).map_err(|error| for_level(error, backend))?;
+    spec.check_level(backend.level()).or_else(|error| in_cluster(backend).and(Err(error)))?;
     let spread = backend.spread_of(map);
     if let Route::PerKey(gathering) = spec.route
         && has_many_slots(spec, args, spread)?
@@ -114,7 +115,7 @@ pub(crate) fn begin(
     let flushes_several: bool = matches!(spec.route, Route::PerPartition(Gathering::AllOk))
         && spread.partitions > 1
         && (spread.together().is_none() || spec.flags.has(Flags::ALL_DATABASES));
-    if flushes_several && backend.level() >= Level::TRANSACTION_TERMS {
+    if flushes_several {
         let mark = FlushMark::new(backend.oversight().now.wall_ms, backend.entropy());
         return mark
             .with_args(args, |args| begin_planned(&Command { args, ..*command }, first, backend, out));
@@ -122,13 +123,24 @@ pub(crate) fn begin(
     begin_planned(command, first, backend, out)
 }
 
-/// The reply to a command that the cluster's level refuses with `error`. A node learns the level only when it joins.
-#[cold]
-fn for_level(error: CommandError, backend: &impl Backend) -> CommandError {
+/// Refuses a command that depends on the partition table, if the node has none yet. Other commands are refused by the engine.
+#[inline]
+fn in_cluster(backend: &impl Backend) -> Result<(), CommandError> {
     match backend.partition_table().incarnation {
-        Incarnation(0) => CommandError::Text(NO_CLUSTER.to_owned()),
-        _ => error,
+        Incarnation(0) => Err(CommandError::Text(NO_CLUSTER.to_owned())),
+        _ => Ok(()),
     }
+}
+
+/// Whether a command that no single partition runs has no meaning without a partition table.
+fn needs_table(op: SessionOp) -> bool {
+    matches!(
+        op,
+        SessionOp::Distributed
+            | SessionOp::Observer
+            | SessionOp::SwapDb
+            | SessionOp::Scripting(ScriptingOp::Catalog(CatalogOp::OpenMap | CatalogOp::Encodings))
+    )
 }
 
 /// The error for a client that sends an internal command.
@@ -159,23 +171,19 @@ fn begin_planned(
     let entropy = if spec.keys.first == 0 { backend.entropy() } else { 0 };
     let spread = backend.spread_of(map);
     let plan: Plan = match plan(spec, args, proto, spread, entropy) {
-        Err(error @ (CommandError::CrossSlot | CommandError::ScriptCrossSlot)) => {
-            return match backend.level() >= Level::TRANSACTIONS {
-                true => Ok(Dispatch::Distributed),
-                false => Err(for_level(error, backend)),
-            };
+        Err(CommandError::CrossSlot | CommandError::ScriptCrossSlot) => {
+            return in_cluster(backend).map(|()| Dispatch::Distributed);
         }
         plan => plan?,
     };
     Ok(match plan {
-        Plan::One { .. } if leaves_database(spec, args, spread, backend.level()) => Dispatch::Distributed,
+        Plan::One { .. } if leaves_database(spec, args, spread) => {
+            in_cluster(backend).map(|()| Dispatch::Distributed)?
+        }
+        Plan::Session(op) if needs_table(op) => in_cluster(backend).map(|()| Dispatch::Session(op))?,
         Plan::Session(op) => Dispatch::Session(op),
         Plan::One { partition, slot } => Dispatch::One { partition, slot },
-        Plan::Script(slot) => Dispatch::Script(slot),
-        // Nodes of the first release don't support copying a value from one partition to another.
-        Plan::Gather(_) if matches!(spec.route, Route::Copies) && backend.level() < Level::COLLECTIONS => {
-            return Err(for_level(CommandError::CrossSlot, backend));
-        }
+        Plan::Script(slot) => in_cluster(backend).map(|()| Dispatch::Script(slot))?,
         Plan::Gather(gather) => FanOut::Scatter(Scatter::new(gather, command, first)).resume(backend, out),
     })
 }
@@ -200,10 +208,10 @@ pub(crate) fn begin_at_primaries(
 
 /// Whether a command such as MOVE writes to another database, and needs a distributed transaction for that.
 #[inline]
-pub(crate) fn leaves_database(spec: &CommandSpec, args: &[&[u8]], spread: Spread<'_>, level: Level) -> bool {
+pub(crate) fn leaves_database(spec: &CommandSpec, args: &[&[u8]], spread: Spread<'_>) -> bool {
     spec.target_database(args).is_some_and(|number| {
         let is_other: bool = spread.map.database().is_some_and(|own| own != number);
-        is_other && spread.partitions > 1 && level >= Level::TRANSACTIONS
+        is_other && spread.partitions > 1
     })
 }
 

@@ -14,7 +14,6 @@ use super::state::{ReplyMode, Session};
 use super::tracking;
 use ringdove_commands::command::{CommandError, SessionOp};
 use ringdove_core::clients::{ClientType, Pause, PauseMode, Question, TrackingMode};
-use ringdove_core::ids::Level;
 use ringdove_core::number::parse_integer;
 use ringdove_core::pubsub::Counts;
 use ringdove_core::resp::Proto;
@@ -41,11 +40,11 @@ pub(crate) fn client(
             cx.reply.ok();
         }
         SessionOp::ClientPause => return pause(args, cx.host),
-        SessionOp::ClientUnpause if cx.host.table().level >= Level::FEEDS => {
+        SessionOp::ClientUnpause => {
             return Ok(Answer::Catalog(Pause::end()));
         }
         // Valkey's only capability concerns redirects from replicas, which no node sends.
-        SessionOp::ClientUnpause | SessionOp::ClientCapa => cx.reply.ok(),
+        SessionOp::ClientCapa => cx.reply.ok(),
         SessionOp::ClientUnblock => return unblock(args),
         SessionOp::ClientGetName if cx.session.info.name.is_empty() => cx.reply.null(),
         SessionOp::ClientGetName => cx.reply.bulk(cx.session.info.name.as_bytes()),

@@ -12,7 +12,6 @@ use super::host::{ConfigSetError, Host, NodeInfo};
 use super::telemetry::Telemetry;
 use ringdove_commands::command::CommandError;
 use ringdove_core::glob::glob_matches_any_case;
-use ringdove_core::ids::Level;
 use ringdove_core::number::parse_integer;
 use ringdove_core::table::REPLICAS_MAX;
 use ringdove_core::text::cleaned;
@@ -115,9 +114,7 @@ pub(crate) fn set(
     }
     let answer = apply(parameters, cx.telemetry, cx.host)?;
     // Any node may be the primary of a stream, so all nodes need the same size of blocks.
-    if let Some(at) = names.iter().position(|name| name == STREAM_BLOCK_LEN)
-        && cx.host.table().level >= Level::STREAMS
-    {
+    if let Some(at) = names.iter().position(|name| name == STREAM_BLOCK_LEN) {
         let change = (names.swap_remove(at), Some(values[at].to_string()));
         let answer = stored::configure(&mut [change].into_iter(), &mut cx.reply);
         return Ok(after_config_set(cx, answer, args));

@@ -17,16 +17,14 @@ impl Hooks {
     pub const MONITORED: Hooks = Hooks(1 << 2);
     /// CLIENT PAUSE is in effect.
     pub const PAUSED: Hooks = Hooks(1 << 3);
-    /// The client has selected a database other than 0, and the cluster may be below the level that has databases.
-    pub const UNCHECKED_DATABASE: Hooks = Hooks(1 << 4);
     /// The node is closing the connection, so no command may block any more.
-    pub const WINDING_DOWN: Hooks = Hooks(1 << 5);
+    pub const WINDING_DOWN: Hooks = Hooks(1 << 4);
     /// An operator is looking for the busiest keys and clients.
-    pub const SAMPLED: Hooks = Hooks(1 << 6);
+    pub const SAMPLED: Hooks = Hooks(1 << 5);
     /// The features that can keep a command from beginning.
     pub const GATES: Hooks = Hooks(Hooks::RESTRICTED.0 | Hooks::PAUSED.0 | Hooks::WINDING_DOWN.0);
     /// The tracking client has sent CLIENT CACHING for its next command.
-    pub const CACHING: Hooks = Hooks(1 << 7);
+    pub const CACHING: Hooks = Hooks(1 << 6);
 
     /// Whether the set has any member.
     #[inline(always)]

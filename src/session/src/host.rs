@@ -119,7 +119,7 @@ pub trait NodeInfo {
     fn began_ms(&self, _node: NodeId) -> Option<u64> {
         None
     }
-    /// Whether a member supports Olric's commands. Only members that run earlier builds don't.
+    /// Whether a member has a port at which Olric's clients can connect.
     fn answers_olric(&self, _node: NodeId) -> bool {
         true
     }

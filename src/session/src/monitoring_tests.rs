@@ -171,20 +171,6 @@ fn section(connection: &mut Connection, node: &mut TestNode, name: &str) -> Stri
 }
 
 #[test]
-fn waits_count_as_slow_while_primaries_report_no_execution_times() {
-    let (mut node, telemetry) = (TestNode::new(4), std::rc::Rc::new(crate::Telemetry::default()));
-    let mut connection = node.connect().on_thread(0, telemetry.clone());
-    for (level, count) in [(6, 0), (5, 1)] {
-        telemetry.set_level(ringdove_core::ids::Level(level));
-        node.deferring = true;
-        connection.receive(b"GET k\r\n", &mut node);
-        node.advance_ms(30);
-        node.release(0, &mut connection);
-        assert_eq!(telemetry.slow_commands(0, 10).len(), count);
-    }
-}
-
-#[test]
 fn calls_errors_and_latencies_are_counted() {
     let mut node = TestNode::new(4);
     let mut connection = node.connect();

@@ -1,8 +1,7 @@
 //! Olric's commands, for programs that were written for Olric.
 //!
-//! Partitions don't know these commands. The node that receives one [parses](work::Work) it, sends commands that
-//! every build knows to the key's partition, and translates the replies. So Olric's commands work while a cluster is
-//! upgraded, and Redis and Rust clients can read the values that they write.
+//! Partitions don't know these commands. The node that receives one [parses](work::Work) it, sends ordinary commands
+//! to the key's partition, and translates the replies. So Redis and Rust clients can read the values that Olric's commands write.
 //!
 //! Some commands have no equivalent that runs in one step. For such a command, the receiving node reads the value,
 //! computes the new one, and writes it if the key's version is still the same. If the version has changed, the node

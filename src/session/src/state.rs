@@ -6,9 +6,9 @@ use super::hooks::Hooks;
 use super::host::{ClientInfo, ConnectionId, Host};
 use super::pubsub;
 use super::transaction::Transaction;
-use ringdove_commands::command::{CommandError, CommandSpec, Flags, Route, SessionOp};
+use ringdove_commands::command::{CommandError, CommandSpec, Flags};
 use ringdove_core::acl::DEFAULT_USER;
-use ringdove_core::ids::{Level, MapId};
+use ringdove_core::ids::MapId;
 use ringdove_core::resp::Proto;
 use ringdove_core::time::Now;
 use std::net::SocketAddr;
@@ -112,26 +112,9 @@ impl Session {
         }
     }
 
-    /// SELECT: switches the client to this database. That never fails, because some libraries ignore the error and carry on
-    /// in the wrong database. [`Session::check_database`] refuses the later commands instead.
-    pub(crate) fn select(&mut self, number: u16, level: Level) {
+    /// SELECT: switches the client to this database.
+    pub(crate) fn select(&mut self, number: u16) {
         (self.info.database, self.info.map) = (number, MapId::of_database(number));
-        self.follow_level(level);
-    }
-
-    /// Notes whether a cluster at this level has the client's database.
-    pub(crate) fn follow_level(&mut self, level: Level) {
-        self.hooks.set(Hooks::UNCHECKED_DATABASE, self.info.database != 0 && level < Level::DATABASES);
-    }
-
-    /// Refuses a command that would use a database which the cluster does not have.
-    pub(crate) fn check_database(&mut self, spec: &CommandSpec, level: Level) -> Result<(), CommandError> {
-        self.follow_level(level);
-        let uses_database: bool = !matches!(spec.route, Route::Session(op) if op != SessionOp::Watch);
-        match uses_database && self.hooks.has(Hooks::UNCHECKED_DATABASE) {
-            true => Err(CommandError::err("database 0 is the only one until all nodes have been upgraded")),
-            false => Ok(()),
-        }
     }
 
     /// Whether the next command gets a reply. Call this once per command: it ends CLIENT REPLY SKIP.

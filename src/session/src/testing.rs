@@ -363,9 +363,6 @@ impl Backend for TestNode {
         &self.table
     }
 
-    fn level(&self) -> Level {
-        self.table.level
-    }
     fn submit(&mut self, op_id: OpId, op: Op<'_>, out: &mut Vec<u8>) -> Submitted {
         let op: Op<'_> = op.resolve(&self.table);
         if !self.deferring || self.inline > 0 {

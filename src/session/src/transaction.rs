@@ -9,8 +9,7 @@ use ringdove_commands::command::{
     CatalogOp, CommandError, CommandList, CommandSpec, Flags, Locality, NO_VERSION, Route, ScriptingOp,
     SessionOp, check_channel, is_answered_anywhere,
 };
-use ringdove_core::database::Spread;
-use ringdove_core::ids::{Level, MapId, NodeId, Slot, Version};
+use ringdove_core::ids::{MapId, NodeId, Slot, Version};
 use ringdove_core::resp::{Reply, ReplyLimits, ReplyWriter};
 use ringdove_core::script::SOURCE_BYTES_MAX;
 use ringdove_core::table::Table;
@@ -72,14 +71,8 @@ impl Watched {
     }
 
     /// The version as an argument of the transaction. SWAPDB changes a key unless the key is absent in both databases.
-    pub fn version_word(&self, table: &Table) -> String {
-        match table.level >= Level::WATCHED_MAPS {
-            true => format!("{}@{}", self.version.0, self.map.0),
-            false if self.version.0 != 0 && table.places.map_of(self.database) != self.map => {
-                NO_VERSION.0.to_string()
-            }
-            false => self.version.0.to_string(),
-        }
+    pub fn version_word(&self) -> String {
+        format!("{}@{}", self.version.0, self.map.0)
     }
 }
 
@@ -351,15 +344,11 @@ impl Session {
         &mut self,
         number: u64,
         keys: &[&[u8]],
-        spread: Spread<'_>,
+        map: MapId,
         table: &Table,
     ) -> Result<(), CommandError> {
-        let (database, map): (u16, MapId) = (self.info.database, table.places.named(spread.map));
+        let (database, map): (u16, MapId) = (self.info.database, table.places.named(map));
         let transaction = self.transaction.get_or_insert_default();
-        let slot = spread.slot(transaction.watched.first().map_or(keys[0], |watched| &watched.key));
-        if table.level < Level::TRANSACTIONS && keys.iter().any(|key| spread.slot(key) != slot) {
-            return Err(CommandError::CrossSlot);
-        }
         let stays = |it: &Watched| !it.has_failed() || it.database != database || !keys.contains(&&*it.key);
         let count: usize = transaction.watched.iter().filter(|it| stays(it)).count() + keys.len();
         self.check_watched(count)?;

@@ -261,46 +261,9 @@ fn nothing_runs_if_a_watched_key_changed() {
 }
 
 #[test]
-fn other_slots_and_databases_are_refused_below_level_4() {
+fn commands_on_all_slots_are_refused_unless_the_transaction_may_be_split() {
     let mut node = TestNode::new(16);
-    node.table.level = ringdove_core::ids::Level(3);
     let mut connection = node.connect();
-    script_on(
-        &mut node,
-        &mut connection,
-        "
-        MOVE k 1 => -ERR MOVE to another database is possible only where all databases are kept together (--together 0)
-        RENAME a b => -CROSSSLOT Keys in request don't hash to the same slot: give them a common {tag}, or use a database from 1 to 15
-        WATCH a b => -CROSSSLOT Keys in request don't hash to the same slot: give them a common {tag}, or use a database from 1 to 15
-        WATCH a => +OK
-        WATCH b => -CROSSSLOT Keys in request don't hash to the same slot: give them a common {tag}, or use a database from 1 to 15
-        MULTI => +OK
-        GET b => +QUEUED
-        EXEC => -CROSSSLOT Keys in transaction don't hash to the slot of the watched keys
-        WATCH a => +OK
-        SELECT 2 => +OK
-        MULTI => +OK
-        SET a 1 => +QUEUED
-        EXEC => -CROSSSLOT Keys in transaction don't hash to the slot of the watched keys
-        MULTI => +OK
-        SELECT 1 => -ERR SELECT of another database is not allowed inside a transaction
-        EXEC => -EXECABORT Transaction discarded because of previous errors.
-        ",
-    );
-}
-
-#[test]
-fn below_level_4_keys_of_several_slots_are_refused_unless_it_may_be_split() {
-    const REFUSED: &str = "-CROSSSLOT Keys in transaction don't hash to the same slot: tag those that change together, like \
-                           {user1}, use a database from 1 to 15, or let transactions run one command after the other, not \
-                           atomically, with CONFIG SET split-transactions yes";
-    let mut node = TestNode::new(16);
-    node.table.level = ringdove_core::ids::Level(3);
-    let mut connection = node.connect();
-    for commands in [&["SET a 1", "SET b 2"][..], &["MSET a 1 b 2"]] {
-        connection.receive(format!("MULTI\r\n{}\r\nEXEC\r\n", commands.join("\r\n")).as_bytes(), &mut node);
-        assert_eq!(sent(&mut connection), format!("+OK {}{REFUSED}", "+QUEUED ".repeat(commands.len())));
-    }
     // The error doesn't suggest hash tags for commands that have no keys.
     const WHOLE: &str = "works on the keys of all slots, not of one: send it without MULTI and EXEC";
     const SPLIT: &str =
@@ -332,7 +295,7 @@ fn below_level_4_keys_of_several_slots_are_refused_unless_it_may_be_split() {
         MULTI => +OK
         GET a => +QUEUED
         GET b => +QUEUED
-        EXEC => -CROSSSLOT Keys in transaction don't hash to the slot of the watched keys
+        EXEC => *2 $1 1 $1 x
         GET a => $1 1
         ",
     );

@@ -30,7 +30,6 @@ use ringdove_commands::command::permissions::{
 use ringdove_commands::command::{AclOp, CommandError, resolve, write_categories, write_category};
 use ringdove_core::acl::{DEFAULT_USER, NAME_BYTES_MAX, Rule, Selector, User};
 use ringdove_core::catalog::{Catalog, CatalogChange, CatalogRequest, Refusal, UserChange};
-use ringdove_core::ids::Level;
 use ringdove_core::number::parse_integer;
 use ringdove_core::resp::ReplyWriter;
 use std::sync::Arc;
@@ -52,7 +51,7 @@ pub(super) fn acl(
     match (op, &args[2..]) {
         (AclOp::Cat, []) => write_categories(&mut cx.reply),
         (AclOp::Cat, [category]) => write_category(&mut cx.reply, category)?,
-        (AclOp::DelUser, names) => return delete_users(cx, names),
+        (AclOp::DelUser, names) => return delete_users(names),
         (AclOp::DryRun, [name, command @ ..]) => dry_run(cx, name, command)?,
         (AclOp::GenPass, []) => generate_password(cx, 256)?,
         (AclOp::GenPass, [bits]) => generate_password(cx, integer(bits)?)?,
@@ -149,13 +148,9 @@ fn set_user(name: &[u8], words: &[&[u8]], node: &impl NodeInfo) -> Result<Answer
     change(UserChange::Set(name.to_owned(), rules))
 }
 
-fn delete_users(cx: &mut Context<'_, impl Host>, names: &[&[u8]]) -> Result<Answer, CommandError> {
+fn delete_users(names: &[&[u8]]) -> Result<Answer, CommandError> {
     if names.contains(&DEFAULT_USER.as_bytes()) {
         return Err(CommandError::err("The 'default' user cannot be removed"));
-    }
-    if cx.host.table().level < Level::USERS {
-        cx.reply.integer(0);
-        return Ok(Answer::Written);
     }
     change(UserChange::Delete(names.iter().filter_map(|name| stored_name(name)).map(str::to_owned).collect()))
 }

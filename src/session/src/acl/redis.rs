@@ -26,7 +26,6 @@ impl Session {
             let may_receive = host.table().incarnation.0 != 0 && self.is_listening();
             return if is_default && !may_receive { Ok(()) } else { Err(Revoked) };
         }
-        self.follow_level(host.table().level);
         let is_verified: bool = self.login.is_valid(&self.info.user, host.table());
         match host.table().catalog.user(&self.info.user) {
             _ if is_verified => {}

@@ -31,7 +31,7 @@ impl Session {
             Op::Auth | Op::Hello => {
                 is_refused || credentials(op, args).is_some_and(|given| !is_known_to_node(given, node))
             }
-            // How a transaction is planned depends on the cluster's level.
+            // How a transaction is planned depends on the cluster's partition table.
             Op::Watch => is_refused || self.is_authenticated(),
             _ if self.has_open_transaction() && op != Op::Discard => true,
             _ => is_refused && belongs_to_handshake(op),

@@ -6,7 +6,7 @@ use ringdove_commands::command::{
     CommandSpec, Flags, Route, SessionOp, all, format_acl_file, parse_acl_file,
 };
 use ringdove_core::catalog::{CatalogChange, UserChange};
-use ringdove_core::ids::{Incarnation, Level};
+use ringdove_core::ids::Incarnation;
 
 const WRONG: &str = "-WRONGPASS invalid username-password pair or user is disabled.";
 const NO_AUTH: &str = "-NOAUTH Authentication required.";
@@ -185,12 +185,6 @@ fn invalid_rules_change_nothing() {
         ",
         "on ".repeat(4_097)
     ));
-    let mut node = TestNode::new(1);
-    node.table.level = Level(3);
-    let refusal =
-        "-ERR Changes of users are not available until all nodes of the cluster run ringdove 0.2.0 or later";
-    let mut connection = node.connect();
-    script_on(&mut node, &mut connection, &format!("ACL SETUSER u => {refusal}"));
 }
 
 #[test]

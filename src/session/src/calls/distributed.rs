@@ -11,7 +11,7 @@ use ringdove_commands::command::distributed::{
 use ringdove_commands::command::{CommandError, CommandSpec};
 use ringdove_commands::op::{Op, Submitted};
 use ringdove_core::dedup::RequestTag;
-use ringdove_core::ids::{Level, MapId, PartitionId};
+use ringdove_core::ids::{MapId, PartitionId};
 use ringdove_core::outcome::OpOutcome;
 use ringdove_core::resp::{Proto, ReplyWriter};
 use ringdove_core::table::Table;
@@ -89,9 +89,9 @@ impl Distributed {
         submitted
     }
 
-    /// Makes the transaction report its writes to its client, which tracks keys. Does nothing in a cluster that cannot.
-    pub fn track(&mut self, writer: Option<Writer>, backend: &impl Backend) {
-        if let Some(writer) = writer.filter(|_| backend.level() >= Level::TRANSACTION_TERMS) {
+    /// Makes the transaction report its writes to its client, which tracks keys.
+    pub fn track(&mut self, writer: Option<Writer>) {
+        if let Some(writer) = writer {
             self.request.writer(writer);
             self.is_tracked = true;
         }
@@ -114,8 +114,7 @@ pub(super) fn submit(
             return Submitted::Done;
         }
     };
-    let ((map, partition), is_read) =
-        (request.home(), !request.has_effects() && backend.level() >= Level::TRANSACTION_TERMS);
+    let ((map, partition), is_read) = (request.home(), !request.has_effects());
     let map: MapId = backend.partition_table().places.name_of(map);
     let spec: &'static CommandSpec = if is_read { READ_SPEC } else { SPEC };
     let args: &[&[u8]] = &[&[spec.name.as_bytes()], &op.args[1..]].concat();

@@ -42,7 +42,7 @@ impl FanOut {
         }
         let mut transaction = Box::new(Distributed::of_command(command, user, backend)?);
         transaction.exactly_once = exactly_once;
-        transaction.track(writer, backend);
+        transaction.track(writer);
         Ok(FanOut::Distributed(transaction, first))
     }
 

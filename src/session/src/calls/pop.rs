@@ -119,7 +119,7 @@ impl Pop {
             true => {
                 let mut transaction = Distributed::of_command(command, None, backend)?;
                 transaction.is_cancellable = true;
-                transaction.track(writer, backend);
+                transaction.track(writer);
                 Attempt::Move(transaction)
             }
             false => Attempt::EachKey { before, after: owned(after) },

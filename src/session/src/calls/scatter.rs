@@ -270,7 +270,7 @@ impl Scatter {
             self.is_computing = true;
             return backend.run_long(self.first, work, out).outcome();
         }
-        self.gather.write_reply(backend.level(), out);
+        self.gather.write_reply(out);
         // An OOM error or an error of the engine tells the client that nothing was written. If another part may have
         // run, that is not true of the whole command, so the error becomes INDOUBT.
         let denies = self.outcome != OpOutcome::Answered || out[start..].starts_with(b"-OOM");

@@ -15,7 +15,7 @@ use ringdove_commands::command::{
     CommandError, REPLY_BYTES_MAX, has_many_slots, resolve, stream_reads, wait_ms,
 };
 use ringdove_commands::op::{Op, ReplyBytes};
-use ringdove_core::ids::{Level, MapId};
+use ringdove_core::ids::MapId;
 use ringdove_core::mutants::Mutant;
 use ringdove_core::outcome::OpOutcome;
 use ringdove_core::resp::{Proto, Reply, ReplyLimits, ReplyWriter};
@@ -99,7 +99,7 @@ impl StreamRead {
         let must_resolve = ids.contains(&&b"$"[..])
             && wait_ms(spec, args) > 0
             && !backend.mutation().is(Mutant::ResolveLastIdAgain);
-        if !(is_split || must_resolve) || backend.level() < Level::STREAMS {
+        if !(is_split || must_resolve) {
             return Ok(None);
         }
         if let Err(error) = (stream_reads().check)(spec, args) {

@@ -2,7 +2,6 @@
 
 use crate::testing::{TestNode, command, sent};
 use ringdove_commands::command::{CommandSpec, Flags, Route, all, resolve};
-use ringdove_core::ids::Level;
 use std::collections::BTreeSet;
 
 /// The commands without [`Flags::METERED`] that run at a partition. A new command either gets that flag and a case in
@@ -252,9 +251,6 @@ fn changes_of_strings_count_what_they_copy() {
         ask(node, &[words("MULTI")].into_iter().chain(copies).chain([words("EXEC")]).collect::<Vec<_>>())
     };
     let mut node = node_with_data();
-    node.table.level = Level::DURABLE;
-    assert!(repeated(&mut node, "APPEND text x").starts_with(UNDONE));
-    node.table.level = Level::NEWEST;
     for forms in ["SETBIT out 8000000 1; DEL out", "COPY text out REPLACE; SETBIT out 0 1"] {
         assert!(repeated(&mut node, forms).starts_with("-ERR the transaction"), "{forms}");
     }

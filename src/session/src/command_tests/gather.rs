@@ -1,7 +1,6 @@
 //! Commands that are split into parts.
 
 use crate::testing::{TestNode, script_on, sent};
-use ringdove_core::ids::Level;
 use std::collections::BTreeSet;
 
 #[test]
@@ -127,17 +126,6 @@ fn a_scan_adapts_to_partitions_of_very_different_sizes() {
     for count in [10, 100, 1_000] {
         let (cost, _) = full_scan(&mut node, count, "*", 8_200);
         assert!(cost.round_trips <= 8_200 / count + 2 * 31 && cost.fetched <= 2 * 8_200, "{count}: {cost:?}");
-    }
-}
-
-/// A node of an earlier release would take an estimate for a partition that does not exist, and end the scan.
-#[test]
-fn a_cursor_has_no_estimate_while_older_nodes_may_receive_it() {
-    let mut node: TestNode = node_with(2_000);
-    node.table.level = Level(Level::SCAN_ESTIMATES.0 - 1);
-    for count in [100, 1_000] {
-        let (cost, highest) = full_scan(&mut node, count, "*", 2_000);
-        assert!(highest >> 32 < 256 && cost.round_trips <= 3 * cost.commands, "{highest} {cost:?}");
     }
 }
 

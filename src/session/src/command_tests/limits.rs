@@ -3,7 +3,6 @@
 use crate::testing::{TestNode, command, sent};
 use crate::{Connection, Telemetry};
 use ringdove_commands::command::Limit;
-use ringdove_core::ids::Level;
 
 const KEY: &str = "the size of a key";
 const VALUE: &str = "the size of a value";
@@ -183,23 +182,6 @@ fn a_filter_that_cannot_grow_undoes_its_script_or_transaction() {
             &expanded(&format!("{name} {{q}}filter {}", refused.unwrap())),
             |stage, way, reply| stage.assert_undone("the memory for a large result", way, &reply),
         );
-    }
-}
-
-#[test]
-fn a_feature_of_a_later_level_undoes_its_script_or_transaction() {
-    for (level, limit, line) in [
-        (Level(6), MEMBER, "ZADD {q}new 1 m*257"),
-        (Level(5), "the features of the cluster's level", "BF.ADD {q}new item"),
-    ] {
-        let mut stage = Stage::new();
-        stage.node.table.level = level;
-        stage.in_each_way(&expanded(line), |stage, way, reply| {
-            // MULTI refuses a command of a later level before anything runs, and that is not reported.
-            if !(way.starts_with("a command") && reply.ends_with("0.4.0 or later")) {
-                stage.assert_undone(limit, &format!("{line}, {way}"), &reply);
-            }
-        });
     }
 }
 

@@ -1,7 +1,7 @@
-//! The behaviour of streams that the differential test cannot compare with Redis: times, limits and levels.
+//! The behaviour of streams that the differential test cannot compare with Redis: times and limits.
 
 use crate::testing::{START_MS, TestNode, run_in_map, script, script_on};
-use ringdove_core::ids::{Level, MapId};
+use ringdove_core::ids::MapId;
 
 fn run(node: &mut TestNode, command: &str) -> String {
     run_in_map(node, MapId(0), &command.split(' ').collect::<Vec<_>>())
@@ -111,11 +111,8 @@ fn streams_work_in_transactions() {
 #[test]
 fn unsupported_uses_are_refused() {
     let mut node = TestNode::new(1);
-    node.table.level = Level(3);
     let mut connection = node.connect();
     let text = "
-        XADD s * f v => -ERR streams can be used once all nodes of the cluster run ringdove 0.2.0 or later
-        XGROUP CREATE s g 0 MKSTREAM => -ERR streams can be used once all nodes of the cluster run ringdove 0.2.0 or later
         XADD s IDMP p 1 * f v => -ERR idempotent producers (IDMP, IDMPAUTO, XCFGSET, XIDMPRECORD) are not supported
         EXISTS s => :0
         ";

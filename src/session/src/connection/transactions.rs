@@ -22,16 +22,9 @@ use ringdove_commands::command::{
 };
 use ringdove_commands::op::{Op, Submitted};
 use ringdove_core::database::{DatabaseMaps, Spread};
-use ringdove_core::ids::{Level, MapId, Slot};
+use ringdove_core::ids::{MapId, Slot};
 use ringdove_core::resp::{ReplyWriter, reply_len};
-use ringdove_core::table::Table;
 use ringdove_core::timeout::with_block_option;
-
-/// The error for a transaction with keys in several slots. Its text suggests ways to avoid the error.
-const SEVERAL_SLOTS: &str = "CROSSSLOT Keys in transaction don't hash to the same slot: tag those that change together, \
-                             like {user1}, use a database from 1 to 15, or let transactions run one command after \
-                             the other, not atomically, with CONFIG SET split-transactions yes";
-const WATCHED_SLOT: &str = "CROSSSLOT Keys in transaction don't hash to the slot of the watched keys";
 
 /// The error if a command of the transaction works on the whole cluster, where hash tags don't help.
 fn all_slots(name: &str, may_split: bool) -> CommandError {
@@ -89,11 +82,11 @@ fn without_publications(commands: &CommandList) -> CommandList {
 }
 
 /// The number of watched keys, followed by each key and its version.
-fn watched_words(transaction: &Transaction, table: &Table) -> Vec<Vec<u8>> {
+fn watched_words(transaction: &Transaction) -> Vec<Vec<u8>> {
     let pairs = transaction
         .watched
         .iter()
-        .flat_map(|watched| [watched.key.to_vec(), watched.version_word(table).into_bytes()]);
+        .flat_map(|watched| [watched.key.to_vec(), watched.version_word().into_bytes()]);
     std::iter::once(transaction.watched.len().to_string().into_bytes()).chain(pairs).collect()
 }
 
@@ -118,13 +111,8 @@ fn with_exec_args<T>(
 
 /// Whether a command on the whole keyspace counts as one on several slots, whatever its arguments are.
 fn needs_all_partitions(spread: Spread<'_>, is_watching: bool, host: &impl Host) -> bool {
-    let level: Level = host.table().level;
-    match spread.together() {
-        // A primary of the first release would refuse the command in a transaction, even with a single partition.
-        Some(_) => level < Level::DATABASES,
-        // In a split transaction, KEYS also finds the keys whose hash tags put them outside their group.
-        None => level < Level::SLOT_LISTINGS || (host.splits_transactions() && !is_watching),
-    }
+    // In a split transaction, KEYS also finds the keys whose hash tags put them outside their group.
+    spread.together().is_none() && host.splits_transactions() && !is_watching
 }
 
 impl Pipeline {
@@ -143,18 +131,16 @@ impl Pipeline {
         }
         self.check_user(spec, args, host)?;
         self.session.check_access(spec)?;
-        self.session.check_database(spec, host.table().level)?;
         if !self.session.is_in_transaction() || Session::runs_in_transaction(spec.route) {
             self.observe(spec, args, host);
             return Ok(false);
         }
         spec.check_level(host.table().level)?;
-        let (level, database) = (host.table().level, self.session.queueing_database());
+        let database: u16 = self.session.queueing_database();
         let spread = host.table().spread_of(MapId::of_database(database));
-        let as_script =
-            level >= Level::SCRIPTS && needs_script_run(spec, args, spread, &DatabaseMaps::UNSWAPPED);
-        let selected: Option<u16> = transaction::selected_database(spec, args)
-            .filter(|&number| number != database && !as_script && level >= Level::TRANSACTIONS);
+        let as_script = needs_script_run(spec, args, spread, &DatabaseMaps::UNSWAPPED);
+        let selected: Option<u16> =
+            transaction::selected_database(spec, args).filter(|&number| number != database && !as_script);
         let locality = if as_script
             || is_server_command(spec.route)
             || matches!(spec.route, Route::Session(SessionOp::Publish(_) | SessionOp::Scripting(_)))
@@ -163,16 +149,12 @@ impl Pipeline {
         } else if (matches!(spec.route, Route::PerPartition(_))
             && needs_all_partitions(spread, self.session.watched_count() > 0, host))
             || selected.is_some()
-            || calls::leaves_database(spec, args, spread, level)
+            || calls::leaves_database(spec, args, spread)
         {
             Locality::CrossSlot
         } else {
             match locality_of(spec, args, spread, &DatabaseMaps::UNSWAPPED) {
-                Err(CommandError::CrossSlot | CommandError::ScriptCrossSlot)
-                    if level >= Level::TRANSACTIONS =>
-                {
-                    Locality::CrossSlot
-                }
+                Err(CommandError::CrossSlot | CommandError::ScriptCrossSlot) => Locality::CrossSlot,
                 locality => locality?,
             }
         };
@@ -214,9 +196,6 @@ impl Pipeline {
             (TransactionRoute::Anywhere, _) => Ok(runs_as_script.then_some(Destination::Slot(None))),
             (TransactionRoute::CrossSlot, _) if may_split && host.splits_transactions() => Ok(None),
             (TransactionRoute::CrossSlot, Some(name)) => Err(all_slots(name, may_split)),
-            (TransactionRoute::CrossSlot, None) if host.table().level < Level::TRANSACTIONS => {
-                Err(CommandError::Text(if may_split { SEVERAL_SLOTS } else { WATCHED_SLOT }.to_owned()))
-            }
             (TransactionRoute::CrossSlot, None) => Ok(Some(Destination::Distributed)),
         }
     }
@@ -259,7 +238,7 @@ impl Pipeline {
         };
         if let Some(slot) = slot.filter(|_| !runs_as_script) {
             return with_exec_args(
-                (&transaction, &watched_words(&transaction, host.table())),
+                (&transaction, &watched_words(&transaction)),
                 &transaction.commands,
                 slot,
                 |args| self.begin_other(resolve(args)?, args, wants_reply, host),
@@ -303,7 +282,7 @@ impl Pipeline {
             }
             return Ok(distributed.submit(op_id, host.backend(), &mut self.scratch));
         };
-        let watched: Vec<Vec<u8>> = watched_words(transaction, host.table());
+        let watched: Vec<Vec<u8>> = watched_words(transaction);
         match slot.filter(|_| !transaction.runs_as_script) {
             Some(slot) => with_exec_args((transaction, &watched), sent, slot, |args| {
                 let Spread { map, partitions, .. } = self.spread(host);
@@ -327,12 +306,12 @@ impl Pipeline {
     ) -> Result<Distributed, CommandError> {
         let mut distributed =
             Distributed::new(Form::All, self.session.proto(), self.session.login.restricted.as_ref());
-        distributed.track(self.session.as_writer(host.me()), host.backend());
+        distributed.track(self.session.as_writer(host.me()));
         for watched in watched {
             distributed.request.watch(
                 MapId::of_database(watched.database),
                 &watched.key,
-                watched.version_word(host.table()).as_bytes(),
+                watched.version_word().as_bytes(),
             );
         }
         let (mut database, mut at): (u16, usize) = (self.session.info.database, 0);

@@ -139,7 +139,7 @@ impl Pipeline {
         words.extend(&keys);
         let (spec, proto, first) = (resolve(&words)?, self.session.proto(), op_id(self.next, 0));
         self.check_redirect(slot, spec, &words, host)?;
-        self.session.watch(self.next, &keys, spread, host.table())?;
+        self.session.watch(self.next, &keys, map, host.table())?;
         let command = Command {
             spec,
             map,

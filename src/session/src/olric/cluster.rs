@@ -3,8 +3,6 @@
 //! Olric's clients compute a key's partition with their own hash function, and send the command to the listed owner of
 //! that partition. Any node can serve any key, so the listed owner only has to be a node that answers. The primary is
 //! listed where possible, so that clients that scan a partition reach it directly.
-//!
-//! During an upgrade, nodes of earlier builds are not listed, because they don't know Olric's commands.
 
 use crate::host::NodeInfo;
 use ringdove_commands::command::CommandError;
@@ -70,8 +68,8 @@ fn answers(node_info: &impl NodeInfo, node: NodeId) -> bool {
     node_info.table().is_live(node) && node_info.answers_olric(node)
 }
 
-/// The owner to list for a partition: its primary, or another member if the primary is down or doesn't support Olric's
-/// commands.
+/// The owner to list for a partition: its primary, or another member if the primary is down or doesn't answer Olric's
+/// clients.
 fn owner<'f>(node_info: &'f impl NodeInfo, assignment: &Assignment) -> Option<&'f Member> {
     let replicas = [assignment.primary].into_iter().chain(assignment.isr.iter().copied());
     let mut candidates = replicas.chain([node_info.me()]);

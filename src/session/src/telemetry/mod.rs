@@ -27,7 +27,7 @@ pub use waits::Waits;
 
 use crate::host::ClientInfo;
 use ringdove_commands::command::{CommandSpec, Limit};
-use ringdove_core::ids::{Level, MapId};
+use ringdove_core::ids::MapId;
 use ringdove_core::time::Now;
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
@@ -233,19 +233,11 @@ impl Telemetry {
         (us, executed_us): (u64, u64),
         now: Now,
     ) {
-        let counts_waits: bool =
-            self.with_logs(|logs| logs.counts_waits) && CommandKind::of(name) != CommandKind::Blocking;
-        let logged_us: u64 = if counts_waits { us } else { executed_us };
-        if self.is_slow(logged_us) {
+        if self.is_slow(executed_us) {
             let mut words: Vec<Vec<u8>> = logged_args_of_resp(prefix);
             words.extend(words.is_empty().then(|| name.into()));
-            self.note_slow(client, words, logged_us, now.wall_ms.saturating_sub(us / 1_000));
+            self.note_slow(client, words, executed_us, now.wall_ms.saturating_sub(us / 1_000));
         }
-    }
-
-    /// Notes the cluster's level. While primaries report no execution times, the slow log takes the time until the reply.
-    pub fn set_level(&self, level: Level) {
-        self.with_logs(|logs| logs.counts_waits = level < Level::EXECUTION_TIMES);
     }
 
     /// The entries of the slow log that began at or after `since_s`, newest first and at most `count`.

@@ -20,8 +20,6 @@ pub struct CallStats {
 /// The logs that all threads share.
 #[derive(Debug)]
 pub struct Logs {
-    /// See [`Telemetry::set_level`](super::Telemetry::set_level).
-    pub(super) counts_waits: bool,
     pub(crate) slow: SlowLog,
     pub(crate) slow_len_max: usize,
     pub(crate) acl: AclLog,
@@ -32,7 +30,6 @@ impl Default for Logs {
     /// Keeps 128 slow commands, as Redis does.
     fn default() -> Logs {
         Logs {
-            counts_waits: false,
             slow: SlowLog::default(),
             slow_len_max: 128,
             acl: AclLog::default(),
