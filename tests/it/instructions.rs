@@ -22,13 +22,12 @@ const WORKLOAD: &str = "RINGDOVE_WORKLOAD";
 /// Instructions per command in the test profile, in batches of 64. A command is counted from its request bytes to its
 /// reply bytes. "apply" is counted at a replica, from a frame of records to the frame that acknowledges them. A
 /// forwarded SET is counted at both nodes of a pair, of which the client's node is the follower.
-const NOTED: [(&str, f64); 6] = [
+const NOTED: [(&str, f64); 5] = [
     ("GET", 2_569.0),
     ("SET", 4_344.0),
     ("replicated SET", 6_880.0),
     ("apply", 3_820.0),
     ("forwarded SET", 24_821.0),
-    ("forwarded SET without a tag", 21_866.0),
 ];
 
 /// Only instructions inside this function are counted.
@@ -54,8 +53,7 @@ fn workload() {
     let (mut connection, mut seed) = (connect(), 7);
     let [mut primary, mut backup] = match workload.as_str() {
         "GET" | "SET" => [Node::alone(), Node::idle()],
-        "forwarded SET" => return forward_sets(Level::NEWEST),
-        "forwarded SET without a tag" => return forward_sets(Level(5)),
+        "forwarded SET" => return forward_sets(),
         _ => Node::pair(),
     };
     for key in 0..KEYS {
@@ -98,9 +96,9 @@ fn workload() {
     }
 }
 
-fn forward_sets(level: Level) {
+fn forward_sets() {
     let (mut connection, mut seed) = (connect(), 7);
-    let [mut primary, mut entry] = Node::pair_at(level);
+    let [mut primary, mut entry] = Node::pair_at(Level::NEWEST);
     for round in 0..(KEYS + COMMANDS) / BATCH {
         let bytes = batch("SET", &mut seed);
         let mut run = || {

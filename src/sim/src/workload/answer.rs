@@ -33,9 +33,7 @@ impl Reply {
                 | (OpOutcome::NotRun(Unavailable::NoReplicas), b"NOREPLICAS")
                 | (OpOutcome::NotRun(Unavailable::NoPrimary), b"CLUSTERDOWN") => Reply::Refused,
                 (OpOutcome::Answered, b"OOM" | b"MISCONF") => Reply::Full,
-                (OpOutcome::Answered, _) if is_script_refusal(error) || is_below_level(error) => {
-                    Reply::Refused
-                }
+                (OpOutcome::Answered, _) if is_script_refusal(error) => Reply::Refused,
                 (OpOutcome::InDoubt, b"INDOUBT") => Reply::InDoubt,
                 (OpOutcome::Forgotten, b"INDOUBT") => Reply::Forgotten,
                 _ => unexpected(),
@@ -73,16 +71,7 @@ impl Reply {
 /// Whether an error says that a script did not start or was undone, or that there was no script to kill.
 fn is_script_refusal(error: &[u8]) -> bool {
     let error = String::from_utf8_lossy(error);
-    ["writes were undone", "Scripts and functions are not available", "NOTBUSY"]
-        .iter()
-        .any(|text| error.contains(text))
-}
-
-/// Whether an error says that the primary has not reached the level of a data type or a size, which the client's node has.
-fn is_below_level(error: &[u8]) -> bool {
-    [&b"ERR JSON documents "[..], b"ERR Bloom filters ", b"ERR field or member "]
-        .iter()
-        .any(|start| error.starts_with(start))
+    ["writes were undone", "NOTBUSY"].iter().any(|text| error.contains(text))
 }
 
 fn next(rest: &mut &[u8]) -> Option<Reply> {

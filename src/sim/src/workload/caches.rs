@@ -11,7 +11,7 @@ use crate::checks::Violation;
 use crate::cluster::Cluster;
 use crate::random::Random;
 use ringdove_core::clients::ConnectionId;
-use ringdove_core::ids::{Level, NodeId};
+use ringdove_core::ids::NodeId;
 use ringdove_core::small_map::SmallMap;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
@@ -120,7 +120,7 @@ impl Caches {
         let key: String =
             cluster.evictions.unevicted(&format!("cached:{}", window * KEYS + self.random.below(KEYS)));
         let mut nodes = cluster.live();
-        nodes.retain(|&node| cluster.runs(node) && cluster.engine(node).level_max() >= Level::FEEDS);
+        nodes.retain(|&node| cluster.runs(node));
         self.single_writes.step(cluster, &mut self.connections, &mut self.random, &nodes)?;
         // Writes before and after a read make an invalidation overtake the read's reply.
         let commands: &[&str] = if self.random.below(3) == 0 { &["INCR", "GET", "INCR"] } else { &["GET"] };
@@ -129,8 +129,8 @@ impl Caches {
             self.connect(cluster, node);
             let Some(Clients { reader, writer, .. }) = self.of_nodes.get_mut(&node) else { break };
             let client = if command == "GET" { reader } else { writer };
-            let reports_reads = cluster.engine(node).table().level >= Level::SCRIPT_READS;
-            let uses_script = command == "GET" && reports_reads && key.ends_with(['1', '2']);
+            let uses_script =
+                command == "GET" && super::has_cluster(cluster, node) && key.ends_with(['1', '2']);
             client.send(
                 &mut self.connections,
                 cluster,

@@ -17,7 +17,7 @@ use crate::random::Random;
 use crate::testing::submit_call;
 use ringdove_core::small_map::SmallMap;
 
-use ringdove_core::ids::{Incarnation, Level, NodeId};
+use ringdove_core::ids::{Incarnation, NodeId};
 use ringdove_core::outcome::RequestId;
 
 /// The reply sink of this client, which no other client uses.
@@ -148,10 +148,7 @@ impl CatalogWorkload {
 
     fn send(&mut self, cluster: &mut Cluster, node: NodeId, request: Request) -> Result<(), Violation> {
         let (Request::Load(code) | Request::Call(code) | Request::ExcusedCall(code)) = request;
-        if !cluster.runs(node)
-            || cluster.engine(node).table().level < Level::SCRIPTS
-            || !self.must_have(cluster, node, code)
-        {
+        if !cluster.runs(node) || !super::has_cluster(cluster, node) || !self.must_have(cluster, node, code) {
             return Ok(());
         }
         let (body, key) = (format!("return {}", code.number), self.random.below(1_000).to_string());

@@ -9,7 +9,7 @@ use crate::cluster::Cluster;
 use crate::linearizability as lin;
 use bytes::Bytes;
 use ringdove_core::dedup::RequestTag;
-use ringdove_core::ids::{ClientId, Level, NodeId, Slot};
+use ringdove_core::ids::{ClientId, NodeId, Slot};
 use ringdove_core::small_map::SmallMap;
 use ringdove_core::table::Table;
 
@@ -84,16 +84,10 @@ impl Workload {
         }
         let table = cluster.engine(node).table().clone();
         // After a split, recovery may merge the elements of two documents, which no register can describe.
-        if table.level >= Level::MODULE_TYPES
-            && !self.config.splits
-            && cluster.random.below(100) < MODULE_PERCENT
-        {
+        if !self.config.splits && cluster.random.below(100) < MODULE_PERCENT {
             return module_types::choose(cluster, &mut self.history, index, node, &fresh);
         }
-        if self.config.long_members
-            && table.level >= Level::LONG_ELEMENTS
-            && cluster.random.below(100) < LONG_MEMBER_PERCENT
-        {
+        if self.config.long_members && cluster.random.below(100) < LONG_MEMBER_PERCENT {
             return long_members::choose(cluster, &mut self.history, index, node, self.next_number);
         }
         let random = &mut cluster.random;
@@ -203,7 +197,6 @@ impl Workload {
                 let owner = format!("owner-{fresh}");
                 let lease_ms = random.between(300, 3_000);
                 let (waits, wait) = (random.below(3) == 0, random.below(1_500).to_string());
-                let waits = waits && cluster.engine(node).table().level >= Level::BLOCKING;
                 let latest = self.locks.latest(&key, cluster.engine(node).table().incarnation);
                 let name = if waits { "RD.LOCKWAIT" } else { "RD.LOCK" };
                 let args = [name, &key, &owner, &lease_ms.to_string(), &wait];

@@ -10,7 +10,7 @@ use crate::checks::Violation;
 use crate::cluster::Cluster;
 use crate::random::Random;
 use ringdove_core::clients::ConnectionId;
-use ringdove_core::ids::{Level, NodeId};
+use ringdove_core::ids::NodeId;
 
 /// A round that takes longer than this is abandoned.
 const ROUND_US_MAX: u64 = 12_000_000;
@@ -85,8 +85,7 @@ impl Loads {
         if !self.is_active || !self.random.per_million(ROUNDS_PER_MILLION) {
             return None;
         }
-        let mut nodes: Vec<NodeId> = cluster.live();
-        nodes.retain(|&node| cluster.runs(node) && cluster.engine(node).table().level >= Level::LOADS);
+        let nodes: Vec<NodeId> = super::running_in_cluster(cluster);
         let nodes: [NodeId; 3] =
             [self.random.pick(&nodes)?, self.random.pick(&nodes)?, self.random.pick(&nodes)?];
         let clients = nodes.map(|node| (node, self.connections.connect(cluster, node)));

@@ -726,6 +726,16 @@ fn violation(cluster: &Cluster, invariant: &'static str, detail: String) -> Viol
     Violation { invariant, detail, at_us: cluster.now().mono_us }
 }
 
+/// Whether a node has a partition table.
+fn has_cluster(cluster: &Cluster, node: NodeId) -> bool {
+    cluster.engine(node).table().incarnation.0 != 0
+}
+
+/// The nodes that have a partition table, and are not paused.
+fn running_in_cluster(cluster: &Cluster) -> Vec<NodeId> {
+    cluster.live().into_iter().filter(|&node| cluster.runs(node) && has_cluster(cluster, node)).collect()
+}
+
 fn some_of(random: &mut Random, keys: &[String]) -> Option<String> {
     let index = random.below(keys.len() as u64) as usize;
     keys.get(index).cloned()

@@ -11,7 +11,7 @@ use crate::cases::Checker;
 use crate::checks::Violation;
 use crate::cluster::Cluster;
 use crate::random::Random;
-use ringdove_core::ids::{Level, MapId, NodeId, PartitionId, Slot};
+use ringdove_core::ids::{MapId, NodeId, PartitionId, Slot};
 use ringdove_core::small_map::SmallMap;
 use ringdove_core::table::MapDefaults;
 use ringdove_engine::partition::Role;
@@ -114,8 +114,7 @@ impl Sessions {
 
     /// Sends the commands that are due. Call this ten times a second.
     pub(crate) fn step(&mut self, cluster: &mut Cluster) -> Result<(), Violation> {
-        let (now_us, mut nodes) = (cluster.now().mono_us, cluster.live());
-        nodes.retain(|&node| cluster.runs(node) && cluster.engine(node).table().level >= Level::TRANSACTIONS);
+        let (now_us, nodes) = (cluster.now().mono_us, super::running_in_cluster(cluster));
         for client in 0..self.sessions.len() {
             let Some(node) = self.random.pick(&nodes).filter(|_| self.is_active) else { break };
             if self.sessions[client].is_none() {
@@ -143,10 +142,9 @@ impl Sessions {
             return None;
         };
         let knows = |node: NodeId| cluster.engine(node).table().map_id(name).is_some();
-        let keeps_deadlines = |node: NodeId| cluster.engine(node).table().level >= Level::IDLE_DEADLINES;
         let mut members: Vec<NodeId> = cluster.live();
         members.retain(|&node| cluster.engine(node).table().incarnation.0 != 0);
-        if !members.iter().copied().all(knows) {
+        if !members.into_iter().all(knows) {
             return None;
         }
         self.begun[client] += 1;
@@ -161,8 +159,7 @@ impl Sessions {
             pause_us_max: idle_us >> self.random.below(5),
             next_us: 0,
             lives_until_us: None,
-            // Below level 7, each new primary begins the idle times anew.
-            gone_from_us: members.into_iter().all(keeps_deadlines).then_some(0),
+            gone_from_us: Some(0),
             asked: None,
         })
     }

@@ -11,7 +11,7 @@ use crate::cases::Checker;
 use crate::cluster::Cluster;
 use model::{Checked, Model};
 use ringdove_commands::op::ReplyBytes;
-use ringdove_core::ids::{Level, MapId, NodeId, PartitionId, Slot};
+use ringdove_core::ids::{MapId, NodeId, PartitionId, Slot};
 use ringdove_core::outcome::{OpOutcome, RequestId};
 use ringdove_core::resp::{Reply, ReplyLimits};
 use ringdove_core::small_map::SmallMap;
@@ -139,7 +139,7 @@ impl Streams {
         let (Some(node), Some(client)) = (cluster.random.pick(&live), cluster.random.pick(&CLIENTS)) else {
             return Ok(());
         };
-        if !cluster.runs(node) || cluster.engine(node).table().level < Level::STREAMS {
+        if !cluster.runs(node) || !super::has_cluster(cluster, node) {
             return Ok(());
         }
         if is_stopping || cluster.random.below(100) == 0 {

@@ -11,7 +11,7 @@ use crate::checks::Violation;
 use crate::cluster::Cluster;
 use crate::random::Random;
 use ringdove_core::clients::ConnectionId;
-use ringdove_core::ids::{Incarnation, Level, MapId, NodeId};
+use ringdove_core::ids::{Incarnation, MapId, NodeId};
 use ringdove_core::small_map::SmallMap;
 use std::ops::Range;
 
@@ -135,7 +135,7 @@ impl Swaps {
 
     /// Checks the replies that have arrived, and sends further commands. Call this ten times a second.
     pub(crate) fn step(&mut self, cluster: &mut Cluster) -> Result<(), Violation> {
-        let Some(table) = cluster.agreed().filter(|table| table.level >= Level::FORWARD_TAGS) else {
+        let Some(table) = cluster.agreed() else {
             return Ok(());
         };
         self.committed +=
@@ -149,8 +149,7 @@ impl Swaps {
         self.requested = self
             .requested
             .filter(|(node, number, _)| table.is_live(*node) && !table.has_swapped(*node, *number));
-        let mut nodes: Vec<NodeId> = cluster.live();
-        nodes.retain(|&node| cluster.runs(node) && cluster.engine(node).table().level >= Level::FORWARD_TAGS);
+        let nodes: Vec<NodeId> = super::running_in_cluster(cluster);
         let Some(node) = self.random.pick(&nodes).filter(|_| self.is_active) else { return Ok(()) };
         let mut round: Round = self.round.take().unwrap_or_else(|| self.begin(cluster, node, state));
         if !cluster.lives(round.node) || cluster.now().mono_us >= round.ends_us || round.began_with != state {

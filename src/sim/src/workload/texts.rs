@@ -8,7 +8,7 @@ use super::{Intent, Pending, WINDOW_US};
 use crate::cluster::Cluster;
 use crate::linearizability::{History, HistoryId, Op, Outcome, part_of};
 use bytes::Bytes;
-use ringdove_core::ids::{Level, NodeId};
+use ringdove_core::ids::NodeId;
 use ringdove_store::value::paged_string::PAGE_BYTES;
 
 const FIELD_BYTES: usize = 16;
@@ -40,8 +40,7 @@ pub(super) fn choose(
     node: NodeId,
     fresh: &str,
 ) -> Pending {
-    let (invoke_us, has_scripts) =
-        (cluster.now().mono_us, cluster.engine(node).table().level >= Level::SCRIPTS);
+    let (invoke_us, has_scripts) = (cluster.now().mono_us, super::has_cluster(cluster, node));
     let (key, value) =
         (format!("text-{}", invoke_us / WINDOW_US / WINDOWS), format!("{fresh:_>FIELD_BYTES$}"));
     let random = &mut cluster.random;

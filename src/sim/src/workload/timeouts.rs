@@ -13,7 +13,7 @@ use crate::checks::Violation;
 use crate::cluster::Cluster;
 use crate::random::Random;
 use ringdove_core::clients::ConnectionId;
-use ringdove_core::ids::{Level, NodeId};
+use ringdove_core::ids::NodeId;
 
 /// A round that takes longer than this is abandoned.
 const ROUND_US_MAX: u64 = 25_000_000;
@@ -105,8 +105,7 @@ impl Timeouts {
     }
 
     fn begin(&mut self, cluster: &mut Cluster) -> Option<Round> {
-        let mut nodes: Vec<NodeId> = cluster.live();
-        nodes.retain(|&node| cluster.runs(node) && cluster.engine(node).table().level >= Level::DEPARTURES);
+        let nodes: Vec<NodeId> = super::running_in_cluster(cluster);
         let node: NodeId = self.random.pick(&nodes).filter(|_| self.is_active)?;
         self.rounds += 1;
         let key: String = format!("impatient:{}", self.rounds);

@@ -7,7 +7,7 @@ use ringdove_commands::op::ReplyBytes;
 use ringdove_core::clients::Pushes;
 use ringdove_core::flow::Scope;
 use ringdove_core::forget::{ForgetError, Forgetting};
-use ringdove_core::ids::{Level, NodeId, PartitionId, TableVersion};
+use ringdove_core::ids::{NodeId, PartitionId, TableVersion};
 use ringdove_core::loss::{AcceptLossError, Loss};
 use ringdove_core::mutants::Mutation;
 use ringdove_core::outcome::RequestId;
@@ -67,10 +67,6 @@ impl Backend for TrackedEngine<'_> {
 
     fn partition_table(&self) -> &ringdove_core::table::Table {
         self.sink.partition_table()
-    }
-
-    fn level(&self) -> Level {
-        self.sink.level()
     }
 
     fn submit(&mut self, request_id: OpId, op: Op<'_>, out: &mut Vec<u8>) -> Submitted {

@@ -12,7 +12,7 @@ use crate::cluster::Cluster;
 use crate::random::Random;
 use ringdove_core::acl::KeyAccess;
 use ringdove_core::clients::ConnectionId;
-use ringdove_core::ids::{Level, NodeId};
+use ringdove_core::ids::NodeId;
 
 /// One of this many runs changes users.
 const RUNS_PER_USE: u64 = 4;
@@ -86,8 +86,7 @@ impl Users {
     }
 
     fn begin(&mut self, cluster: &mut Cluster) -> Option<Round> {
-        let mut live: Vec<NodeId> = if self.is_active { cluster.live() } else { Vec::new() };
-        live.retain(|&node| cluster.runs(node) && cluster.engine(node).table().level >= Level::USERS);
+        let live: Vec<NodeId> = if self.is_active { super::running_in_cluster(cluster) } else { Vec::new() };
         let nodes: [NodeId; 2] = [self.random.pick(&live)?, self.random.pick(&live)?];
         let [admin, client, writer] =
             [nodes[0], nodes[1], nodes[1]].map(|node| self.connections.connect(cluster, node));

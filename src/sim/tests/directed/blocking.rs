@@ -1,11 +1,9 @@
 //! Tests commands that wait for a lock. The primary serves them in order of arrival.
 
-use ringdove_core::ids::{Level, NodeId};
+use ringdove_core::ids::NodeId;
 use ringdove_core::table::{ClusterSettings, Survival};
 use ringdove_sim::cluster::Cluster;
-use ringdove_sim::testing::{
-    SECOND_US, arrived, at_level, call, formed, formed_with, reply, seeds_at_least, submit, whole,
-};
+use ringdove_sim::testing::{SECOND_US, arrived, call, formed, reply, seeds_at_least, submit, whole};
 
 const SETTINGS: ClusterSettings =
     ClusterSettings { partitions: 1, replicas: 2, min_copies: 2, survival: Survival::Auto };
@@ -169,15 +167,6 @@ fn no_lock_is_taken_for_a_client_that_is_gone() {
     cluster.run(15 * SECOND_US);
     unlock(&mut cluster, others[1], 4);
     assert!(arrived(&mut cluster, 6).expect("the only one left").starts_with(b"*3"));
-}
-
-#[test]
-fn the_first_release_cannot_wait() {
-    let config = at_level(Level::FIRST);
-    let (mut cluster, nodes) = formed_with(40, config, SETTINGS, 2);
-    let args: [&[u8]; 5] = [b"RD.LOCKWAIT", b"l", b"me", b"9", b"9"];
-    let refused = submit(&mut cluster, nodes[0], 1, &args).expect("at once");
-    assert!(refused.starts_with(b"-ERR No command can wait"), "{}", refused.escape_ascii());
 }
 
 #[test]

@@ -3,7 +3,7 @@
 use super::disks::{cluster, cluster_with, empty_cluster, write};
 use crate::mutants::{catches, panics_with};
 
-use ringdove_core::ids::{Level, NodeId};
+use ringdove_core::ids::NodeId;
 use ringdove_core::loss::Loss;
 use ringdove_core::mutants::{Mutant, Mutation};
 use ringdove_core::table::{ClusterSettings, Survival};
@@ -247,16 +247,6 @@ fn the_catalog_survives_an_accepted_loss() {
     cluster.run(10 * SECOND_US);
     audit(&mut cluster);
     assert_eq!(cluster.call_args(nodes[2], &["FUNCTION", "DELETE", "f"]), "+OK");
-}
-
-#[test]
-fn a_cluster_at_level_3_refuses_code() {
-    let mut cluster = Fixture::with_requests(empty_cluster(10, 2, Mutation::default()), FrontEnd::Calls);
-    cluster.level_max = Level(3);
-    let node = cluster.start_on(node_spec(0));
-    cluster.settle(30 * SECOND_US);
-    assert!(cluster.call_args(node, &["SCRIPT", "LOAD", SCRIPT]).contains("until all nodes"));
-    assert_eq!(cluster.call_args(node, &["FUNCTION", "LIST"]), "*0");
 }
 
 #[test]

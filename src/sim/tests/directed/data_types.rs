@@ -14,9 +14,7 @@ use ringdove_families::rdb::file::{FileReader, FileWriter, Part, push_chunk};
 use ringdove_families::rdb::{self, ShardWriter};
 use ringdove_sim::cluster::Cluster;
 use ringdove_sim::import::Import;
-use ringdove_sim::testing::{
-    Fixture, FrontEnd, SECOND_US, at_level, formed, formed_with, node_spec, parsed, seeds, whole, words,
-};
+use ringdove_sim::testing::{Fixture, FrontEnd, SECOND_US, formed, node_spec, parsed, seeds, whole, words};
 use ringdove_store::elements::Order;
 use ringdove_store::record::RecordLog;
 use ringdove_store::{Arena, EntryKind, EntryView, KeyRef, Keyspace, KeyspaceContext, Shape, Shard};
@@ -235,8 +233,8 @@ fn run_all(keys: &mut Keyspace<'_>, commands: &[String]) {
 #[test]
 fn each_type_matches_its_description() {
     for sample in samples().filter(|sample| sample.size != Size::Long) {
-        let (&DataType { kind, shape, level: (level, _), group, commands, .. }, key) =
-            (sample.data_type, &sample.key);
+        let (&DataType { kind, shape, group, commands, .. }, key) = (sample.data_type, &sample.key);
+        let (level, _) = sample.data_type.level();
         with_keyspace(level, |keys| {
             run_all(keys, &sample.creation());
             let value = keys.look(key_ref(key)).expect(key).value;
@@ -246,7 +244,7 @@ fn each_type_matches_its_description() {
                 "{key} is small"
             );
         });
-        if level > Level::FIRST {
+        if level > Level::OLDEST {
             with_keyspace(Level(level.0 - 1), |keys| {
                 run_all(keys, &sample.creation());
                 assert!(
@@ -362,26 +360,6 @@ fn each_type_reaches_a_standby() {
                 import.run_until(&mut stage.cluster, 90 * SECOND_US, |it, _| it.cuts >= cuts + 2).unwrap()
             );
             stage.assert_held_by(&import.target);
-        }
-    }
-}
-
-#[test]
-fn a_standby_refuses_the_values_of_a_later_level() {
-    for level in [Level::OBSERVERS, Level::MODULE_TYPES] {
-        let (mut stage, config) = (Stage::new(1), at_level(level));
-        let (target, _) =
-            formed_with(2, config, ClusterSettings { partitions: 4, ..*stage.cluster.settings() }, 2);
-        let mut import = Import::new(1, target, Default::default());
-        import.start();
-        assert!(!import.run_until(&mut stage.cluster, 20 * SECOND_US, |it, _| it.cuts > 0).unwrap());
-        let is_later = |Sample { data_type, size, .. }: &Sample| {
-            data_type.level.0 > level
-                || (*size == Size::Long && ["set", "zset", "hash"].contains(&data_type.name))
-        };
-        for Sample { key, .. } in samples().filter(is_later) {
-            let replicas = replicas(&import.target, &key);
-            assert!(replicas.iter().all(|(shard, arena)| shard.get(arena, key_ref(&key)).is_none()), "{key}");
         }
     }
 }

@@ -1,7 +1,7 @@
 //! Tests that an idle time ends a key neither early nor long after it has passed, whatever happens to the key's replicas.
 
 use crate::mutants::fails_with;
-use ringdove_core::ids::{Level, MapId, NodeId};
+use ringdove_core::ids::{MapId, NodeId};
 use ringdove_core::mutants::{Mutant, Mutation};
 use ringdove_core::table::{ClusterSettings, MapDefaults, Survival};
 use ringdove_engine::config::EngineConfig;
@@ -31,13 +31,12 @@ struct Stage {
 }
 
 impl Stage {
-    fn new(seed: u64, mutation: Mutation, level: Level) -> Stage {
-        Stage::with_weights(seed, mutation, level, [100; 3])
+    fn new(seed: u64, mutation: Mutation) -> Stage {
+        Stage::with_weights(seed, mutation, [100; 3])
     }
 
-    fn with_weights(seed: u64, mutation: Mutation, level: Level, weights: [u16; 3]) -> Stage {
-        let mut config = EngineConfig { mutation, level_after_us: SECOND_US, ..EngineConfig::default() };
-        config.peers.level_max = level;
+    fn with_weights(seed: u64, mutation: Mutation, weights: [u16; 3]) -> Stage {
+        let config = EngineConfig { mutation, level_after_us: SECOND_US, ..EngineConfig::default() };
         let mut cluster = Cluster::new(seed, NetworkConfig::default(), config, SETTINGS);
         (cluster.sync_us, cluster.proves_deaths) = (Some(SECOND_US), true);
         let [.., last] = [0, 1, 2]
@@ -88,6 +87,12 @@ impl Stage {
         self.each("EXISTS unused$", ":0", "late")
     }
 
+    /// Lets the process `node` store keys without deadlines, as the directories of old releases have them.
+    fn store_no_deadlines(&mut self, node: NodeId) {
+        let mutation = Mutation::of(Mutant::IgnoreDeadlines);
+        self.cluster.input(node, |engine, now| engine.admin(now).configure(|it| it.mutation = mutation));
+    }
+
     fn kill(&mut self) {
         self.cluster.crash(self.last);
     }
@@ -101,7 +106,7 @@ impl Stage {
 #[test]
 fn busy_keys_survive_a_planned_stop() {
     fails_with(Mutant::SkipBusyKeys, &["early"], |seed, mutation| {
-        Stage::new(seed, mutation, Level::NEWEST).check_bounds(|stage| {
+        Stage::new(seed, mutation).check_bounds(|stage| {
             let primary: NodeId = stage.cluster.primary_of("busy0");
             stage.cluster.stop(primary);
         })
@@ -112,7 +117,7 @@ fn busy_keys_survive_a_planned_stop() {
 #[test]
 fn unused_keys_end_in_time_after_a_restart_of_all_nodes() {
     fails_with(Mutant::IgnoreDeadlines, &["late"], |seed, mutation| {
-        Stage::new(seed, mutation, Level::NEWEST).check_bounds(|stage| {
+        Stage::new(seed, mutation).check_bounds(|stage| {
             stage.cluster.restart_after(Blackout::Kill);
             stage.await_replicas();
         })
@@ -137,56 +142,47 @@ fn both_bounds_hold_while_nodes_come_and_go() {
     };
     for seed in seeds(0..4) {
         for event in sample(2, [join, Stage::kill, come_back]) {
-            Stage::new(seed, Mutation::default(), Level::NEWEST).check_bounds(event).unwrap();
+            Stage::new(seed, Mutation::default()).check_bounds(event).unwrap();
         }
     }
 }
 
-/// Runs a cluster at level 6, in which one primary has the bug `of_last` and the others have `of_others`. Kills that primary.
-fn fail_over_at_level_6(seed: u64, of_last: Mutation, of_others: Mutation) -> Result<(), String> {
-    let mut stage = Stage::new(seed, of_others, Level(6));
-    stage.last = stage.cluster.primary_of("busy0");
-    stage.cluster.input(stage.last, |engine, now| engine.admin(now).configure(|it| it.mutation = of_last));
-    stage.each("SET busy$ v", "+OK", "refused")?;
-    stage.browse(stage.now_us() + IDLE_US * 9 / 8)?;
-    stage.kill();
-    stage.browse(stage.now_us() + SECOND_US)
-}
-
-/// Version 0.4.0 has both bugs. Either side of a failover prevents the loss by itself.
 #[test]
-fn busy_keys_survive_a_failover_from_or_to_an_earlier_build() {
+fn busy_keys_without_deadlines_survive_a_failover() {
     fails_with(Mutant::TrustOwnUses, &["early"], |seed, mutation| {
-        fail_over_at_level_6(seed, Mutation::of(Mutant::SkipBusyKeys), mutation)
-    });
-    fails_with(Mutant::SkipBusyKeys, &["early"], |seed, mutation| {
-        fail_over_at_level_6(seed, mutation, Mutation::of(Mutant::TrustOwnUses))
+        let mut stage = Stage::new(seed, mutation);
+        stage.last = stage.cluster.primary_of("busy0");
+        stage.store_no_deadlines(stage.last);
+        stage.each("SET busy$ v", "+OK", "refused")?;
+        stage.browse(stage.now_us() + IDLE_US * 9 / 8)?;
+        stage.kill();
+        stage.browse(stage.now_us() + SECOND_US)
     });
 }
 
 #[test]
-fn keys_from_level_6_get_deadlines_after_an_upgrade() {
-    let mut stage = Stage::new(1, Mutation::default(), Level(6));
+fn stored_keys_without_deadlines_get_them_after_a_restart() {
+    let mut stage = Stage::new(1, Mutation::default());
+    stage.cluster.live().into_iter().for_each(|node| stage.store_no_deadlines(node));
     stage
         .each("SET busy$ v", "+OK", "refused")
         .and_then(|()| stage.each("SET old$ v", "+OK", "refused"))
         .unwrap();
-    stage.cluster.level_max = Level::NEWEST;
     stage.cluster.restart_after(Blackout::Kill);
-    assert!(stage.cluster.run_until(IDLE_US / 2, |it| it.level() == Level::NEWEST && whole(it)));
-    let upgraded_us: u64 = stage.now_us();
+    stage.await_replicas();
+    let restarted_us: u64 = stage.now_us();
     stage.each("EXISTS old$", ":1", "early").unwrap();
-    stage.browse(upgraded_us + IDLE_US * 3 / 4).unwrap();
+    stage.browse(restarted_us + IDLE_US * 3 / 4).unwrap();
     let node: NodeId = stage.cluster.live()[2];
     stage.cluster.stop(node);
-    stage.browse(upgraded_us + IDLE_US * 5 / 4).unwrap();
+    stage.browse(restarted_us + IDLE_US * 5 / 4).unwrap();
     stage.each("EXISTS old$", ":0", "late").unwrap();
 }
 
 #[test]
 fn a_read_counts_although_its_primary_dies_right_after_the_reply() {
     fails_with(Mutant::ReadAheadOfDeadline, &["early"], |seed, mutation| {
-        let mut stage = Stage::new(seed, mutation, Level::NEWEST);
+        let mut stage = Stage::new(seed, mutation);
         stage.call("SET k v");
         stage.cluster.run(IDLE_US * 3 / 4);
         // The first read logs the new deadline, which the second one finds. The followers get nothing unless a read waits.
@@ -208,7 +204,7 @@ fn a_read_counts_although_its_primary_dies_right_after_the_reply() {
 
 #[test]
 fn a_primary_with_too_few_replicas_keeps_answering_the_reads_of_busy_keys() {
-    let mut stage = Stage::with_weights(3, Mutation::default(), Level::NEWEST, [100, 0, 100]);
+    let mut stage = Stage::with_weights(3, Mutation::default(), [100, 0, 100]);
     stage.each("SET busy$ v", "+OK", "refused").unwrap();
     stage.kill();
     stage.browse(stage.now_us() + IDLE_US * 3 / 2).unwrap();
@@ -223,21 +219,7 @@ fn a_primary_with_too_few_replicas_keeps_answering_the_reads_of_busy_keys() {
 
 #[test]
 fn each_kind_of_use_restarts_the_idle_time_and_no_read_is_a_change() {
-    let mut stage: Stage = use_in_each_way(Level::NEWEST, |stage| stage.cluster.stop(stage.last));
-    // Nobody has to read the keys to make them go.
-    stage.cluster.run(IDLE_US / 2);
-    assert_eq!(stage.cluster.entries(), 0);
-}
-
-/// Regression: the primary forgot the reads of a script on several slots.
-#[test]
-fn each_kind_of_use_restarts_the_idle_time_at_level_6() {
-    use_in_each_way(Level(6), |_| ());
-}
-
-/// Uses some keys late in their idle time, and checks that they outlast both `event` and that idle time.
-fn use_in_each_way(level: Level, event: fn(&mut Stage)) -> Stage {
-    let mut stage = Stage::new(2, Mutation::default(), level);
+    let mut stage = Stage::new(2, Mutation::default());
     let get = "return(redis.call('GET',KEYS[#KEYS]))";
     let reads: [(&str, String); 7] = [
         ("SET $ v", "GET $".into()),
@@ -274,9 +256,11 @@ fn use_in_each_way(level: Level, event: fn(&mut Stage)) -> Stage {
         keys.push(key.to_owned());
     }
     assert_eq!(stage.call("GET short"), "$1 v");
-    event(&mut stage);
+    stage.cluster.stop(stage.last);
     stage.cluster.run(IDLE_US * 3 / 4);
     keys.iter().for_each(|key| assert_eq!(stage.call(&format!("EXISTS {key}")), ":1", "{key}"));
     assert_eq!(["fading", "short"].map(|key| stage.call(&format!("EXISTS {key}"))), [":0", ":0"]);
-    stage
+    // Nobody has to read the keys to make them go.
+    stage.cluster.run(IDLE_US / 2);
+    assert_eq!(stage.cluster.entries(), 0);
 }

@@ -5,6 +5,7 @@ use crate::mutants::catches;
 use bytes::Bytes;
 use ringdove_commands::command;
 use ringdove_commands::op::{Op, OwnedOp};
+use ringdove_commands::trailer::Origin;
 use ringdove_core::dedup::RequestTag;
 use ringdove_core::ids::{ClientId, Epoch, MapId, NodeId};
 use ringdove_core::mutants::{Mutant, Mutation};
@@ -281,7 +282,12 @@ impl Forwarder {
             age_ms: 0,
         });
         let mut encoded = OwnedOp::with_tag(&op, tag, &view.table().places);
-        encoded.add_trailer(view.table().partitions[partition.index()].epoch, None, None, &[]);
+        encoded.add_trailer(
+            view.table().partitions[partition.index()].epoch,
+            Origin::new(NodeId(0), 0),
+            None,
+            &[],
+        );
         encoded
     }
 
@@ -421,7 +427,7 @@ fn a_lane_returns_a_command_of_an_earlier_epoch() {
         let mut node = Forwarder::new(stage);
         let (before, mut op) = (node.writes(), node.encode("SET # v", None));
         op.clear_trailer();
-        op.add_trailer(Epoch(0), None, None, &[]);
+        op.add_trailer(Epoch(0), Origin::new(NodeId(0), 0), None, &[]);
         node.forward(&[op]);
         node.serve();
         node.writes() == before && matches!(node.replies[..], [(_, ForwardOutcome::Stale(_), _)])

@@ -3,7 +3,7 @@
 
 use crate::mutants::catches;
 use crate::repeats::{HOP_US, Stage};
-use ringdove_core::ids::{Level, NodeId};
+use ringdove_core::ids::NodeId;
 use ringdove_core::mutants::{Mutant, Mutation};
 use ringdove_engine::config::EngineConfig;
 use ringdove_sim::testing::{SECOND_US, mutated, node_spec, sample};
@@ -11,16 +11,11 @@ use ringdove_sim::testing::{SECOND_US, mutated, node_spec, sample};
 /// A value whose reply the primary does not keep.
 const LONG: &str = "long-long-long-long-long-long-long-long";
 
-fn stage_at(seed: u64, mutation: Mutation, level_max: Level) -> Stage {
-    let mut config = EngineConfig { kept_reply_bytes_max: 32, ..mutated(mutation) };
-    config.peers.level_max = level_max;
+fn stage(seed: u64, mutation: Mutation) -> Stage {
+    let config = EngineConfig { kept_reply_bytes_max: 32, ..mutated(mutation) };
     let mut stage = Stage::configured(seed, config, node_spec);
     stage.cluster.ask_all(stage.outsider, &format!("SET $ {LONG}; SET {{$}}short 0"));
     stage
-}
-
-fn stage(seed: u64, mutation: Mutation) -> Stage {
-    stage_at(seed, mutation, Level::NEWEST)
 }
 
 fn long(suffix: &str) -> String {
@@ -32,16 +27,14 @@ fn forwarded(stage: &Stage) -> u64 {
 }
 
 #[test]
-fn writes_follow_short_reads_at_once_from_level_7_on() {
-    for level in [Level(6), Level::KEPT_READS] {
-        let mut stage = stage_at(1, Mutation::default(), level);
-        let pipeline = ["GET {$}short; INCR {$}short"; 20].join("; ");
-        // The node learns that the replies to INCR are short.
-        stage.cluster.ask_all(stage.outsider, &pipeline);
-        let client = stage.cluster.send(stage.outsider, &pipeline);
-        let replies = stage.cluster.take_after(client, 6 * HOP_US + HOP_US / 2);
-        assert_eq!(replies.len() == 40, level == Level::KEPT_READS, "{level:?}: {replies:?}");
-    }
+fn writes_follow_short_reads_at_once() {
+    let mut stage = stage(1, Mutation::default());
+    let pipeline = ["GET {$}short; INCR {$}short"; 20].join("; ");
+    // The node learns that the replies to INCR are short.
+    stage.cluster.ask_all(stage.outsider, &pipeline);
+    let client = stage.cluster.send(stage.outsider, &pipeline);
+    let replies = stage.cluster.take_after(client, 6 * HOP_US + HOP_US / 2);
+    assert_eq!(replies.len(), 40, "{replies:?}");
 }
 
 #[test]

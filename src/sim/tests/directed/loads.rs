@@ -5,7 +5,7 @@ use ringdove_core::clients::ConnectionId;
 use ringdove_core::ids::NodeId;
 use ringdove_core::mutants::{Mutant, Mutation};
 use ringdove_core::table::{ClusterSettings, Survival};
-use ringdove_sim::testing::{Fixture, SECOND_US, at_level, formed_with, mutated};
+use ringdove_sim::testing::{Fixture, SECOND_US, formed_with, mutated};
 
 const SETTINGS: ClusterSettings =
     ClusterSettings { partitions: 4, replicas: 2, min_copies: 2, survival: Survival::Auto };
@@ -166,24 +166,6 @@ fn a_wait_for_a_change_ends_with_a_write_or_an_expiry_also_after_a_failover() {
             .into_iter()
             .all(|id| stage.cluster.last_reply(id).is_some_and(|reply| reply.ends_with(" :0")))
     );
-}
-
-#[test]
-fn no_key_is_reserved_while_a_node_may_not_know_reservations() {
-    let config = at_level(ringdove_core::ids::Level(5));
-    let (cluster, nodes) = formed_with(1, config, SETTINGS, 3);
-    let mut cluster = Fixture::new(cluster);
-    for node in nodes {
-        let id = cluster.open(node);
-        for command in
-            ["RD.LOAD k me 60000 0", "RD.GETWAIT k 1 0", "RD.EXEC GROW 7629 0 5 RD.LOAD k me 60000 0"]
-        {
-            cluster.send_on(id, command);
-            cluster.pass(SECOND_US);
-            let reply = cluster.take(id).concat();
-            assert!(reply.contains("until all nodes"), "{command}: {reply}");
-        }
-    }
 }
 
 #[test]

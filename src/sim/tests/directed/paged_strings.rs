@@ -15,11 +15,12 @@ struct Stage {
 }
 
 impl Stage {
-    fn new(seed: u64, config: EngineConfig, level: Level) -> Stage {
+    fn new(seed: u64, config: EngineConfig) -> Stage {
         let mut cluster = empty_cluster_with(seed, 2, EngineConfig { digest_period_us: SECOND_US, ..config });
-        cluster.level_max = level;
         cluster.start_machines(0..3);
-        assert!(cluster.run_until(60 * SECOND_US, |cluster| whole(cluster) && cluster.level() == level));
+        assert!(
+            cluster.run_until(60 * SECOND_US, |cluster| whole(cluster) && cluster.level() == Level::NEWEST)
+        );
         Stage { cluster: Fixture::new(cluster).polling(1_000, 20 * SECOND_US) }
     }
 
@@ -60,7 +61,7 @@ impl Stage {
 /// Neither the first change nor a later one writes the string, alone, in a script or in a transaction on several slots.
 #[test]
 fn a_change_is_replicated_without_the_rest_of_its_string() {
-    let mut stage = Stage::new(1, EngineConfig::default(), Level::NEWEST);
+    let mut stage = Stage::new(1, EngineConfig::default());
     // Compaction would add whole strings to the journals.
     stage.cluster.disks.values_mut().for_each(|disk| disk.is_behind = true);
     let long = "x".repeat(300_000);
@@ -99,32 +100,13 @@ fn a_change_is_replicated_without_the_rest_of_its_string() {
 /// A transaction on several slots may write 16 MiB in each partition.
 #[test]
 fn a_conversion_counts_against_no_limit() {
-    let mut stage = Stage::new(2, EngineConfig::default(), Level::NEWEST);
+    let mut stage = Stage::new(2, EngineConfig::default());
     stage.ask(&format!("SET k {}", "x".repeat(17 << 20)));
     assert_eq!(
         stage.ask("MULTI; SETRANGE k 5 changed; APPEND k !; INCR elsewhere; EXEC"),
         "*3 :17825792 :17825793 :1"
     );
     assert_eq!(stage.ask("GETRANGE k 4 12"), "$9 xchangedx");
-}
-
-#[test]
-fn strings_stay_whole_until_the_level_rises() {
-    let mut stage = Stage::new(3, EngineConfig::default(), Level::DURABLE);
-    stage.ask(&format!("SET k {}", "x".repeat(100_000)));
-    for command in ["SETRANGE k 1 a", "SETRANGE k 2 b", "COPY k {k}copy"] {
-        assert!(stage.journaled_by(command) > 200_000, "{command}");
-    }
-    stage.cluster.level_max = Level::NEWEST;
-    stage.restart_all();
-    assert!(stage.cluster.run_until(60 * SECOND_US, |cluster| cluster.level() == Level::NEWEST));
-    stage.cluster.settle_and_compare(90 * SECOND_US);
-    // The new table is journaled too.
-    stage.cluster.run(10 * SECOND_US);
-    let journaled = stage.journaled_by("SETRANGE k 3 c");
-    assert!(journaled < 5_000, "{journaled}");
-    stage.restart_all();
-    assert_eq!(stage.ask("GETRANGE k 0 4"), "$5 xabcx");
 }
 
 /// A cluster, and the strings that it must have.
@@ -210,7 +192,7 @@ fn strings_survive_the_nodes_that_had_them() {
     for seed in seeds(0..3) {
         let config =
             EngineConfig { chunk_bytes: 1_000, snapshot_window_bytes: 8_000, ..EngineConfig::default() };
-        let stage = Stage::new(seed, config, Level::NEWEST);
+        let stage = Stage::new(seed, config);
         let mut run = Run { stage, random: Random::new(seed), expected: BTreeMap::new() };
         run.work(30);
         for round in 0..3 {

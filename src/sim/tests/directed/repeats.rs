@@ -5,7 +5,7 @@ use crate::mutants::catches;
 use ringdove_commands::op::Op;
 use ringdove_core::clients::ConnectionId;
 use ringdove_core::dedup::{LARGE_REPLY_BYTES_MAX, RequestTag, WINDOW_MAX};
-use ringdove_core::ids::{ClientId, Level, MapId, NodeId, PartitionId};
+use ringdove_core::ids::{ClientId, MapId, NodeId, PartitionId};
 use ringdove_core::mutants::{Mutant, Mutation};
 use ringdove_core::outcome::RequestId;
 use ringdove_core::table::{ClusterSettings, Survival};
@@ -14,8 +14,8 @@ use ringdove_session::{Call, Calls};
 use ringdove_sim::cluster::{Cluster, NodeSpec};
 use ringdove_sim::network::NetworkConfig;
 use ringdove_sim::testing::{
-    Fixture, SECOND_US, arrived, at_level, follower_in, mutated, node_spec, op_of, sample, submit,
-    submit_call, submit_op, submit_through, whole,
+    Fixture, SECOND_US, arrived, follower_in, mutated, node_spec, op_of, sample, submit, submit_call,
+    submit_op, submit_through, whole,
 };
 use ringdove_sim::workload::Connections;
 
@@ -450,19 +450,6 @@ fn a_member_without_a_table_is_no_relay() {
 }
 
 #[test]
-fn below_level_6_only_scripts_are_repeated_and_no_write_changes_its_place() {
-    let config = at_level(Level(5));
-    let replies =
-        |pipeline: &str| replies_after_a_loss(&mut Stage::configured(1, config, node_spec), pipeline);
-    let script = "EVAL return(redis.call('APPEND',KEYS[1],'x')) 1 $";
-    assert_eq!(replies(&format!("{script}; {script}; GET $")), [":4", ":5", "$5 oldxx"]);
-    assert_eq!(replies("GET $; SET $ new"), ["$3 old", "+OK"]);
-    assert!(
-        replies(&format!("{script}; SET $ new NX; DEL $")).iter().all(|reply| reply.starts_with("-INDOUBT"))
-    );
-}
-
-#[test]
 fn polling_an_empty_list_replicates_nothing() {
     let mut stage = Stage::new(1, Mutation::default());
     let applied = |stage: &Stage| stage.cluster.engine(stage.follower).stats().records_applied;
@@ -555,20 +542,17 @@ fn a_large_reply_on_several_slots_survives_a_failover() {
 }
 
 #[test]
-fn a_large_reply_is_kept_from_level_7_on_and_up_to_its_limit() {
+fn a_large_reply_is_kept_up_to_its_limit() {
     const LONGEST: usize = LARGE_REPLY_BYTES_MAX - "$1234567\r\n\r\n".len();
-    for (level, bytes, is_kept) in [(7, LONGEST, true), (7, LONGEST + 1, false), (6, 70_000, false)] {
-        let mut stage = Stage::configured(1, at_level(Level(level)), node_spec);
+    for (bytes, is_kept) in [(LONGEST, true), (LONGEST + 1, false)] {
+        let mut stage = Stage::new(1, Mutation::default());
         stage.cluster.ask_all(stage.primary, &push_large("$", 2, bytes));
         stage.lose_replies();
         let client = stage.cluster.send(stage.outsider, "LPOP $");
         stage.cluster.pass(SECOND_US / 5);
         stage.kill_primary();
         let reply: String = stage.cluster.wait(client, 1).concat();
-        assert!(
-            if is_kept { reply.len() > bytes } else { reply.starts_with("-INDOUBT") },
-            "{level}, {bytes}"
-        );
+        assert!(if is_kept { reply.len() > bytes } else { reply.starts_with("-INDOUBT") }, "{bytes}");
         assert_eq!(stage.cluster.ask_all(stage.outsider, "LLEN $"), [":1"]);
     }
 }
@@ -694,29 +678,25 @@ fn a_write_is_not_repeated_after_its_connection_has_ended() {
 /// The primary receives the write after a pause, and parks it behind a read of its own client.
 #[test]
 fn an_abandoned_write_does_not_run_when_its_primary_is_appointed_again() {
-    let holds = |level_max, seed, mutation| {
-        let mut config = EngineConfig { mutation, op_timeout_us: 60 * SECOND_US, ..EngineConfig::default() };
-        (config.peers.level_max, config.minority_timeout_us) = (level_max, 60 * SECOND_US);
-        let mut stage = Stage::of(5, seed, config, node_spec);
-        stage.cluster.ask_all(stage.outsider, "SETRANGE {$}large 4000000 x");
-        stage.cluster.set_snapshot_rate(1_000);
-        stage.cluster.pause(stage.primary, 8 * SECOND_US);
-        stage.cluster.send(stage.primary, "GET $");
-        let writer = stage.cluster.send(stage.outsider, "SET $ late");
-        stage.cluster.pass(100 * HOP_US);
-        stage.cluster.close(writer);
-        assert_eq!(stage.cluster.ask_all(stage.outsider, "GET $"), ["$-1"]);
-        stage.cluster.send(stage.primary, "GET $");
-        stage.cluster.crash(stage.follower);
-        stage.cluster.set_snapshot_rate(0);
-        stage.cluster.pass(20 * SECOND_US);
-        stage.cluster.ask_all(stage.outsider, "GET $") == ["$-1"]
+    let config = EngineConfig {
+        op_timeout_us: 60 * SECOND_US,
+        minority_timeout_us: 60 * SECOND_US,
+        ..EngineConfig::default()
     };
-    for level_max in [Level(5), Level(6)] {
-        catches(Mutant::RunInLaterEpoch, |seed, mutation| holds(level_max, seed, mutation));
-    }
-    // At this level, the report of the client's departure also stops the write.
-    assert!(holds(Level::NEWEST, 0, Mutation::default()));
+    let mut stage = Stage::of(5, 0, config, node_spec);
+    stage.cluster.ask_all(stage.outsider, "SETRANGE {$}large 4000000 x");
+    stage.cluster.set_snapshot_rate(1_000);
+    stage.cluster.pause(stage.primary, 8 * SECOND_US);
+    stage.cluster.send(stage.primary, "GET $");
+    let writer = stage.cluster.send(stage.outsider, "SET $ late");
+    stage.cluster.pass(100 * HOP_US);
+    stage.cluster.close(writer);
+    assert_eq!(stage.cluster.ask_all(stage.outsider, "GET $"), ["$-1"]);
+    stage.cluster.send(stage.primary, "GET $");
+    stage.cluster.crash(stage.follower);
+    stage.cluster.set_snapshot_rate(0);
+    stage.cluster.pass(20 * SECOND_US);
+    assert_eq!(stage.cluster.ask_all(stage.outsider, "GET $"), ["$-1"]);
 }
 
 #[test]

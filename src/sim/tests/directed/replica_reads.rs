@@ -5,7 +5,7 @@ mod held;
 
 use crate::mutants::catches;
 use ringdove_core::clients::ConnectionId;
-use ringdove_core::ids::{Level, MapId, NodeId};
+use ringdove_core::ids::{MapId, NodeId};
 use ringdove_core::mutants::Mutant;
 use ringdove_core::outcome::RequestId;
 use ringdove_core::table::{Assignment, ClusterSettings, Survival};
@@ -13,9 +13,7 @@ use ringdove_engine::config::EngineConfig;
 use ringdove_engine::interface::Engine;
 use ringdove_engine::message::Message;
 use ringdove_sim::cluster::Cluster;
-use ringdove_sim::testing::{
-    Fixture, SECOND_US, at_level, follower_in, formed_with, frame_of, key_where, mutated, submit_call,
-};
+use ringdove_sim::testing::{Fixture, SECOND_US, formed_with, frame_of, key_where, mutated, submit_call};
 
 const PARTITIONS: u16 = 16;
 const KEY: &str = "{k}";
@@ -390,19 +388,15 @@ fn a_prepared_transaction_sends_reads_to_the_primary() {
 }
 
 #[test]
-fn tracking_connections_use_no_follower_and_bcast_stops_all_followers_at_level_5() {
-    for (tracking, level, do_others_read) in [
-        ("CLIENT TRACKING ON", Level::REPLICA_READS, true),
-        ("CLIENT TRACKING ON BCAST", Level::REPLICA_READS, false),
-        ("CLIENT TRACKING ON BCAST", Level::COMMITTED_FEEDS, true),
-    ] {
+fn tracking_connections_use_no_follower() {
+    for tracking in ["CLIENT TRACKING ON", "CLIENT TRACKING ON BCAST"] {
         for is_at_follower in [false, true] {
-            let mut stage = Stage::new(at_level(level));
+            let mut stage = Stage::new(EngineConfig::default());
             let id = stage.cluster.send(if is_at_follower { stage.follower } else { stage.other }, "HELLO 3");
             stage.cluster.wait_last(id);
             stage.cluster.send_on(id, tracking);
             assert_eq!(stage.cluster.wait_last(id), "+OK");
-            assert_eq!(stage.local("GET {k}").is_some(), do_others_read, "{tracking}");
+            assert!(stage.local("GET {k}").is_some(), "{tracking}");
             stage.cluster.pass(400_000);
             for read in ["GET {k}", "MGET {k} a"] {
                 stage.cluster.send_on(id, read);
@@ -413,28 +407,6 @@ fn tracking_connections_use_no_follower_and_bcast_stops_all_followers_at_level_5
             stage.cluster.pass(400_000);
             assert!(stage.local("GET {k}").is_some());
         }
-    }
-}
-
-#[test]
-fn a_broadcast_cache_is_emptied_while_a_follower_may_not_know_of_it() {
-    let settings = ClusterSettings { partitions: 1, replicas: 2, min_copies: 2, survival: Survival::Auto };
-    let (mut cluster, nodes) = formed_with(7, at_level(Level::REPLICA_READS), settings, 3);
-    cluster.run(5 * SECOND_US);
-    let held = cluster.agreed().unwrap().partitions[0].clone();
-    let follower = follower_in(&held);
-    let other = *nodes.iter().find(|&&node| !held.holds(node)).unwrap();
-    let mut cluster = Fixture::new(cluster);
-    let id = cluster.send(other, "HELLO 3; CLIENT TRACKING ON BCAST");
-    for is_cut in [false, true] {
-        if is_cut {
-            cluster.cut_between(follower, other);
-        }
-        cluster.pass(6 * SECOND_US);
-        cluster.take(id);
-        cluster.pass(2 * SECOND_US);
-        assert_eq!(cluster.engine(other).table().partitions[0], held);
-        assert_eq!(cluster.take(id).iter().any(|push| push.ends_with("invalidate _")), is_cut);
     }
 }
 

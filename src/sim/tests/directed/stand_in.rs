@@ -7,7 +7,7 @@
 
 use crate::disks::{KEYS, audit, cluster, empty_cluster, for_each_key, write};
 use crate::mutants::catches;
-use ringdove_core::ids::{Level, NodeId, PartitionId};
+use ringdove_core::ids::{NodeId, PartitionId};
 use ringdove_core::mutants::{Mutant, Mutation};
 use ringdove_core::table::{Assignment, TableChange};
 use ringdove_engine::config::EngineConfig;
@@ -129,12 +129,6 @@ impl Absence {
         self.cluster.settle(us_max);
         let reader = self.cluster.live()[0];
         audit(&mut self.cluster, reader, round);
-    }
-
-    /// Asserts that all partitions have their replicas again long before `rebuild_after_us` has passed.
-    fn assert_rebuilt_at_once(&mut self) {
-        self.cluster.settle(20 * SECOND_US);
-        assert!(self.cluster.now().mono_us < self.since_us + EngineConfig::default().rebuild_after_us);
     }
 }
 
@@ -355,21 +349,6 @@ fn a_stand_in_whose_journal_gives_up_its_records_is_rebuilt_at_once() {
         });
         absence.cluster.run(5 * SECOND_US);
         assert_eq!(absence.short().len(), before - 1, "seed {seed}");
-    }
-}
-
-/// A learner of an earlier build drops its records whenever it is attached.
-#[test]
-fn below_level_4_a_stand_in_that_is_attached_again_is_rebuilt_at_once() {
-    for seed in seeds_at_least(2, 0..SEEDS) {
-        let mut cluster = empty_cluster(seed, 2, Mutation::default());
-        cluster.level_max = Level(3);
-        let mut absence = Absence::of(cluster, 3);
-        match seed % 2 {
-            0 => absence.change_epochs(cancel_handover),
-            _ => absence.relink(absence.nodes[1], absence.nodes[2]),
-        }
-        absence.assert_rebuilt_at_once();
     }
 }
 

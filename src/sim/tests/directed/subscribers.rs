@@ -1,7 +1,7 @@
 //! Tests the number of subscribers that scripts and transactions count without asking other nodes.
 
 use crate::mutants::catches;
-use ringdove_core::ids::{Level, NodeId};
+use ringdove_core::ids::NodeId;
 use ringdove_core::mutants::{Mutant, Mutation};
 use ringdove_core::outcome::RequestId;
 use ringdove_core::pubsub::{
@@ -168,28 +168,6 @@ fn lost_repeated_and_reordered_frames_hide_no_subscriber() {
         cluster.network.config = NetworkConfig::default();
         cluster.run(5 * SECOND_US);
         (0..60).for_each(|number| assert_eq!(counts(&cluster, &format!("channel{number}")), [1; 3]));
-    }
-}
-
-#[test]
-fn a_node_of_an_earlier_build_counts_as_one_subscriber_and_gets_every_message() {
-    let cluster = Cluster::new(1, NetworkConfig::default(), EngineConfig::default(), SETTINGS);
-    let mut cluster = Fixture::with_requests(cluster, FrontEnd::Calls);
-    let nodes = [Level(4), Level::NEWEST, Level::NEWEST].map(|level_max| {
-        cluster.level_max = level_max;
-        cluster.start()
-    });
-    assert!(cluster.run_until(30 * SECOND_US, |cluster| whole(cluster) && cluster.level() == Level(4)));
-    cluster.run(SECOND_US);
-    for (node, sink) in [(0, 10), (0, 11), (1, 10), (1, 11)] {
-        assert!(subscribe(&mut cluster, nodes[node], sink, Kind::Channel, "news") < ROUND_TRIP_US);
-    }
-    assert_eq!(publish_in_script(&mut cluster, nodes[2], "PUBLISH", "news"), ":3");
-    cluster.run(SECOND_US);
-    assert_eq!(cluster.messages.len(), 4);
-    for node in nodes {
-        assert_eq!(cluster.call_args(node, &["PUBLISH", "news", "hello"]), ":4");
-        assert_eq!(cluster.call_args(node, &["PUBLISH", "other", "hello"]), ":0");
     }
 }
 

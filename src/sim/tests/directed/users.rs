@@ -3,7 +3,7 @@
 use super::disks::{cluster, cluster_with, empty_cluster};
 use crate::mutants::catches;
 use ringdove_commands::command::parse_acl_file;
-use ringdove_core::ids::{Level, NodeId, Slot};
+use ringdove_core::ids::{NodeId, Slot};
 use ringdove_core::mutants::{Mutant, Mutation};
 use ringdove_session::UsersState;
 use ringdove_sim::cluster::Cluster;
@@ -102,20 +102,6 @@ fn a_file_seeds_a_cluster_and_undoes_no_change_after_a_power_cut() {
             assert_eq!(cluster.ask(node, "AUTH admin root; ACL USERS"), "*2 $5 admin $7 default");
         }
     }
-}
-
-#[test]
-fn a_node_with_a_file_does_not_join_a_cluster_at_level_3() {
-    let mut cluster = Fixture::new(empty_cluster(6, 2, Mutation::default()));
-    cluster.level_max = Level(3);
-    let old = cluster.start_on(node_spec(0));
-    cluster.settle(30 * SECOND_US);
-    cluster.level_max = Level::NEWEST;
-    let new = start_with_file(&mut cluster, 1);
-    cluster.run(10 * SECOND_US);
-    assert_eq!(cluster.engine(new).level_without_users(), Some(Level(3)));
-    assert_ne!(cluster.engine(new).users_state(), UsersState::Known);
-    assert_eq!(cluster.engine(old).table().members.len(), 1);
 }
 
 /// A node without seeds first forms a cluster of its own, which has no users.

@@ -12,7 +12,7 @@ use crate::workload::redis::{Node, encode};
 use crate::workload::requests::PendingRequests;
 use crate::workload::tracked_engine::TrackedEngine;
 use crate::workload::violation;
-use ringdove_core::ids::{Incarnation, Level, NodeId};
+use ringdove_core::ids::{Incarnation, NodeId};
 use ringdove_core::small_map::SmallMap;
 use ringdove_engine::interface::EngineSink;
 use ringdove_session::{Connection, ConnectionId, ConnectionLimits};
@@ -117,8 +117,7 @@ impl UsersWorkload {
     }
 
     fn send(&mut self, cluster: &mut Cluster, change: Change) {
-        let mut nodes = cluster.live();
-        nodes.retain(|&node| cluster.runs(node) && cluster.engine(node).table().level >= Level::USERS);
+        let nodes: Vec<NodeId> = crate::workload::running_in_cluster(cluster);
         let Some(node) = self.random.pick(&nodes) else { return };
         let command = match change {
             Change::AddPassword(number) => format!("ACL SETUSER shared on >{number} +rd.exec +get ~allowed"),

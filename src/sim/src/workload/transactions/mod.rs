@@ -20,7 +20,7 @@ use ledger::{Awaited, Command, Ledger, Token, Watch};
 use ringdove_commands::command::distributed::{Form, RequestWriter};
 use ringdove_core::clients::ConnectionId;
 use ringdove_core::dedup::RequestTag;
-use ringdove_core::ids::{ClientId, Level, MapId, NodeId};
+use ringdove_core::ids::{ClientId, MapId, NodeId};
 use ringdove_core::small_map::SmallMap;
 use ringdove_session::{Call, Calls};
 use std::collections::VecDeque;
@@ -163,8 +163,7 @@ impl Transactions {
     }
 
     fn pick_node(&mut self, cluster: &Cluster) -> Option<NodeId> {
-        let mut nodes: Vec<NodeId> = cluster.live();
-        nodes.retain(|&node| cluster.runs(node) && cluster.engine(node).table().level >= Level::TRANSACTIONS);
+        let nodes: Vec<NodeId> = crate::workload::running_in_cluster(cluster);
         self.random.pick(&nodes)
     }
 

@@ -3,7 +3,7 @@
 use super::{HOP_US, Place, SETTINGS, Stage, place_of};
 use crate::mutants::catches;
 use ringdove_core::clients::ConnectionId;
-use ringdove_core::ids::{Level, MapId, NodeId};
+use ringdove_core::ids::{MapId, NodeId};
 use ringdove_core::mutants::{Mutant, Mutation};
 use ringdove_engine::config::EngineConfig;
 use ringdove_sim::cluster::{Cluster, NodeSpec};
@@ -22,8 +22,7 @@ fn the_survivor_of_two_data_nodes_serves_reads() {
             .zip(0..)
             .map(|(weight, machine)| cluster.start_on(NodeSpec { weight, ..node_spec(machine) }))
             .collect();
-        assert!(cluster.run_until(60 * SECOND_US, |cluster| whole(cluster)
-            && cluster.level() >= Level::TRANSACTION_TERMS));
+        assert!(cluster.run_until(60 * SECOND_US, whole));
         cluster.run(5 * SECOND_US);
         let send = |cluster: &mut Fixture, pause_us: u64, lines: &dyn Fn(usize) -> String| {
             let clients: Vec<ConnectionId> = (0..12).map(|at| cluster.send(nodes[0], &lines(at))).collect();

@@ -3,9 +3,9 @@
 use super::{HOP_US, Stage};
 use crate::mutants::catches;
 use ringdove_core::clients::ConnectionId;
-use ringdove_core::ids::{Level, NodeId};
+use ringdove_core::ids::NodeId;
 use ringdove_core::mutants::{Mutant, Mutation};
-use ringdove_sim::testing::{SECOND_US, mutated};
+use ringdove_sim::testing::SECOND_US;
 use ringdove_store::EvictionPolicy;
 
 /// How long [`Stage::hold`] keeps keys locked at least.
@@ -49,15 +49,14 @@ impl Stage {
 
 #[test]
 fn transactions_neither_deadlock_nor_starve_single_commands() {
-    catches(Mutant::NeverGiveWay, |seed, mutation| contend(seed, mutation, Level::NEWEST));
-    catches(Mutant::LockInAnyOrder, |seed, mutation| contend(seed, mutation, Level::FORWARD_TAGS));
-    catches(Mutant::ParkCommit, |seed, mutation| contend(seed, mutation, Level::FORWARD_TAGS));
+    catches(Mutant::NeverGiveWay, contend);
+    catches(Mutant::ParkCommit, contend);
 }
 
 /// Transactions name two keys in opposite orders, while single commands use the same keys. Every client repeats its
 /// request, and must never wait much longer than it takes to serve all other clients once.
-fn contend(seed: u64, mutation: Mutation, level: Level) -> bool {
-    let mut stage = Stage::configured(seed, mutated(mutation), |cluster| cluster.level_max = level);
+fn contend(seed: u64, mutation: Mutation) -> bool {
+    let mut stage = Stage::new(seed, mutation);
     let (forward, backward) = ("MULTI; INCR $a; INCR $b; EXEC", "MULTI; INCR $b; INCR $a; EXEC");
     let (a, b, entry): (NodeId, NodeId, NodeId) = (stage.a.primary, stage.b.primary, stage.entry);
     let requests: [(NodeId, &str); 8] = [

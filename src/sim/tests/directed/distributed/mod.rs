@@ -11,7 +11,7 @@ mod locks;
 mod order;
 mod pops;
 
-use ringdove_core::ids::{Level, NodeId, PartitionId};
+use ringdove_core::ids::{NodeId, PartitionId};
 use ringdove_core::mutants::Mutation;
 use ringdove_core::table::{ClusterSettings, Survival};
 use ringdove_engine::config::EngineConfig;
@@ -60,7 +60,7 @@ impl Stage {
         let nodes: Vec<NodeId> = cluster.start_machines(0..NODES);
         let is_ready = |cluster: &Cluster| {
             let has_voters: bool = cluster.latest_log().is_some_and(|log| log.voters.len() >= 3);
-            has_voters && cluster.level() >= Level::TRANSACTIONS && whole(cluster)
+            has_voters && whole(cluster)
         };
         assert!(cluster.run_until(60 * SECOND_US, is_ready));
         cluster.run(3 * SECOND_US);

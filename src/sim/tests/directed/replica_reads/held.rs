@@ -111,14 +111,6 @@ fn a_held_read_does_not_leave_in_a_later_epoch() {
 }
 
 #[test]
-fn a_follower_forwards_the_read_of_an_uncommitted_value_at_level_5() {
-    let mut stage = Stage::new(at_level(Level::REPLICA_READS));
-    stage.write_until_received("SET {k} new");
-    let (remote, id) = (stage.remote_reads(), stage.pipeline(&["GET {k}"]));
-    assert_eq!((stage.cluster.wait_last(id).as_str(), stage.remote_reads()), ("$3 new", remote + 1));
-}
-
-#[test]
 fn a_command_on_several_keys_only_waits_for_earlier_commands_of_its_partitions() {
     let mut stage = Stage::new(EngineConfig::default());
     let table = stage.cluster.agreed().unwrap();
