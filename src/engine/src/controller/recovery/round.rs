@@ -297,12 +297,11 @@ impl RecoveryRound {
 
     /// The eligible replicas on the nodes that `counts` accepts, and the learners that have completed their replicas.
     fn candidates(&self, offline: Offline<'_>, counts: impl Fn(NodeId) -> bool) -> Vec<Candidate> {
-        let Offline { table, assignment, .. } = offline;
+        let assignment: &Assignment = offline.assignment;
         let eligible = assignment.eligible.iter().filter_map(|eligible| {
             let node: NodeId = offline.holder(eligible.node).filter(|&node| counts(node))?;
             let (epoch, last) = self.replica_of(offline, node)?;
-            let until: Sequence =
-                assignment.prefix_until(table.level, epoch, |it| offline.holder(it) == Some(node));
+            let until: Sequence = assignment.prefix_until(epoch, |it| offline.holder(it) == Some(node));
             let needed: Sequence = match eligible.shared_until {
                 // The replica has followed the present primary, so it has the inherited records that are committed.
                 Sequence::MAX => Sequence(0),
