@@ -98,7 +98,7 @@ fn workload() {
 
 fn forward_sets() {
     let (mut connection, mut seed) = (connect(), 7);
-    let [mut primary, mut entry] = Node::pair_at(Level::NEWEST);
+    let [mut primary, mut entry] = Node::pair();
     for round in 0..(KEYS + COMMANDS) / BATCH {
         let bytes = batch("SET", &mut seed);
         let mut run = || {

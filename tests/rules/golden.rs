@@ -350,7 +350,6 @@ const RENAMED: &[(&str, &str)] = &[
     ("DeltaAck", "OverlayAck"),
     ("DeltaEnd", "OverlayEnd"),
     ("EligibleReplica", "Former"),
-    ("Manifest", "Outline"),
     ("MissingKeys", "Lacks"),
     ("ProposeIncarnation", "Unite"),
     ("RangeDelete", "Cut"),
@@ -391,9 +390,10 @@ fn recorded(level: Level) -> String {
 fn compare(level: Level, as_then: fn(&str) -> String) {
     let recorded = recorded(level);
     let mut differ = Vec::new();
-    // These requests of observers are placeholders, because no node sends them at the oldest level.
-    let is_unused =
-        |line: &str| ["of-observer 01", "of-observer 02"].iter().any(|head| line.starts_with(head));
+    // These variants are placeholders, because no node sends them at the oldest level.
+    let is_unused = |line: &str| {
+        ["of-observer 01", "of-observer 02", "message 1e"].iter().any(|head| line.starts_with(head))
+    };
     for line in recorded.lines().filter(|line| !is_unused(line)) {
         let mut parts = line.splitn(3, ' ');
         let mut part = || parts.next().expect("three parts");

@@ -308,22 +308,9 @@ pub enum Message<'a> {
         /// The `attempt` of the `Attach` message.
         attempt: u64,
     },
-    /// Part of a snapshot for a learner with an old replica. Lists the key hash and version of each entry. From level 4
-    /// on, [`Message::DigestManifest`] takes its place.
-    Manifest {
-        /// The partition.
-        partition: PartitionId,
-        /// The `attempt` of the `Attach` message.
-        attempt: u64,
-        /// The chunk number. Manifests and chunks share one numbering.
-        number: u32,
-        /// As for [`Message::SnapshotChunk`].
-        as_of: Sequence,
-        /// Pairs of key hash and version, each a little-endian `u64`.
-        #[serde(serialize_with = "at_once")]
-        entries: &'a [u8],
-    },
-    /// The answer to a [`Message::Manifest`] or a [`Message::DigestManifest`].
+    /// A placeholder, which no node sends.
+    Unused,
+    /// The answer to a [`Message::DigestManifest`].
     MissingKeys {
         /// The partition.
         partition: PartitionId,
@@ -419,7 +406,7 @@ pub enum Message<'a> {
         /// The delay since the last such message.
         by_ms: u32,
     },
-    /// Like [`Message::Manifest`], but lists the digest of each entry instead of its version.
+    /// Part of a snapshot for a learner with an old replica. Lists the key hash and the digest of each entry.
     DigestManifest {
         /// The partition.
         partition: PartitionId,

@@ -52,7 +52,7 @@ fn table(backups: &[NodeId]) -> Arc<Table> {
         min_copies: holders.len() as u8,
         survival: Survival::Auto,
     };
-    let mut table = Table::new(Incarnation(1), settings);
+    let mut table = Table { level: Level::NEWEST, ..Table::new(Incarnation(1), settings) };
     table.version = TableVersion(1);
     table.members.extend(holders.iter().map(|&node| (node, member(node))));
     for assignment in &mut table.partitions {
@@ -90,12 +90,7 @@ impl Node {
 
     /// Two connected nodes: the primary of all partitions, and its only follower.
     pub fn pair() -> [Node; 2] {
-        Node::pair_at(Level::OLDEST)
-    }
-
-    /// Like [`Node::pair`], in a cluster at this level.
-    pub fn pair_at(level: Level) -> [Node; 2] {
-        let table = Arc::new(Table { level, ..Table::clone(&table(&[BACKUP])) });
+        let table: Arc<Table> = table(&[BACKUP]);
         [(PRIMARY, BACKUP), (BACKUP, PRIMARY)].map(|(node, peer)| {
             let mut node = Node::start(node, table.clone());
             if let Some(engine) = &mut node.engine {

@@ -10,7 +10,7 @@ const ME: NodeId = NodeId(1);
 
 fn table() -> Table {
     let settings = ClusterSettings { partitions: 1, replicas: 1, min_copies: 1, survival: Survival::Auto };
-    let mut table = Table { level: Level::SCRIPTS, ..Table::new(Incarnation(1), settings) };
+    let mut table = Table::new(Incarnation(1), settings);
     table.members.insert(ME, Member::up(ME, "me".into(), ([127, 0, 0, 1], 1).into()));
     table
 }

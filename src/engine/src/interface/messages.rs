@@ -26,7 +26,6 @@ impl Engine {
             | Message::SnapshotEnd { partition, .. }
             | Message::SnapshotDone { partition, .. }
             | Message::Base { partition, .. }
-            | Message::Manifest { partition, .. }
             | Message::DigestManifest { partition, .. }
             | Message::MissingKeys { partition, .. }
             | Message::Outline { partition, .. }

@@ -30,7 +30,6 @@ impl Message<'_> {
             Message::Ack(ack) => ack.is_possible(),
             Message::Attach { epoch, attempt, after, .. } => all_in_range(&[epoch.0, *attempt, after.0]),
             Message::SnapshotChunk { as_of, .. }
-            | Message::Manifest { as_of, .. }
             | Message::Outline { as_of, .. }
             | Message::DigestManifest { as_of, .. } => all_in_range(&[as_of.0]),
             Message::SnapshotEnd { sequence, clock, .. } => all_in_range(&[sequence.0, clock.0]),

@@ -46,7 +46,7 @@ impl Written {
     fn begin_segment(&mut self) {
         self.number += 1;
         let store = self.directory.as_ref().expect("open").store();
-        let head = SegmentHead { level: Level::FIRST, store, number: self.number, base: self.end };
+        let head = SegmentHead { level: Level::OLDEST, store, number: self.number, base: self.end };
         self.segment = head.encode().to_vec();
         self.end = self.end.after(SEGMENT_HEAD_BYTES);
         self.save();
@@ -315,7 +315,7 @@ async fn data_that_is_set_aside_is_on_the_disk_even_without_periodic_syncs() {
     written.frame(1, Position(0));
     let (_, found) = written.read().expect("a sound journal");
     let directory = written.directory.take().expect("open");
-    let mut journal = Journal::start(directory, found, SyncPolicy::Never, Level::FIRST, Default::default())
+    let mut journal = Journal::start(directory, found, SyncPolicy::Never, Level::OLDEST, Default::default())
         .expect("a journal");
     let end = journal.end();
     assert!(journal.progress().borrow().synced < end);
@@ -334,7 +334,7 @@ async fn with_everysec_a_late_disk_is_reported_and_holds_back_no_output() {
     let directory = written.directory.take().expect("open");
     // The head of the new segment stays unsynced, as nothing asks for a sync.
     let mut journal =
-        Journal::start(directory, found, SyncPolicy::EverySecond, Level::FIRST, Default::default())
+        Journal::start(directory, found, SyncPolicy::EverySecond, Level::OLDEST, Default::default())
             .expect("a journal");
     let (end, bound) = (journal.end(), Duration::from_secs(2));
     // Sleep in real time, because the journal reads the real clock.
@@ -406,7 +406,7 @@ fn data_that_is_set_aside_outlasts_its_segments_with_and_without_hard_links() {
 
         // After a restart, compaction removes both segments.
         let aside = written.aside();
-        let (directory, level) = (written.directory.as_ref().expect("open"), Level::FIRST);
+        let (directory, level) = (written.directory.as_ref().expect("open"), Level::OLDEST);
         let found = written.read().expect("a sound journal").1;
         let mut appender =
             super::appender::Appender::start(directory, found, level, Default::default()).expect("a segment");

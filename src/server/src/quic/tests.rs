@@ -543,7 +543,7 @@ fn numbered(serial: u64, expects: Option<NodeId>) -> Introduction {
 
 fn node_hello() -> Hello {
     Hello {
-        protocol_min: Level::FIRST.0,
+        protocol_min: Level::OLDEST.0,
         protocol_max: Level::NEWEST.0,
         role: Role::Node,
         node: B,

@@ -206,7 +206,6 @@ async fn large_scripts_are_compacted_long_before_the_log_has_many_entries() {
     let (cluster, directory) = (Cluster::new(1).await, tempfile::tempdir().unwrap());
     cluster.restart(1, directory.path()).await;
     cluster.form(1).await;
-    cluster.log(1).propose(vec![TableChange::RaiseLevel(Level::SCRIPTS)]).await.unwrap();
     for id in 1..=6 {
         let script = Script { hash: ScriptHash([id; 20]), body: vec![id; 1 << 20].into() };
         let request = CatalogRequest { number: id.into(), changes: vec![CatalogChange::LoadScript(script)] };
