@@ -155,7 +155,7 @@ def installation(directory):
 
 
 def old_release(directory, secret):
-    """Three nodes with data, from the chart and the program of an earlier version."""
+    """Three nodes with data, from an earlier chart and the program of the latest release."""
     release = Installed("sessions", directory, False, {secret: SECRET}, [])
     release.chart, release.path = Path(os.environ["OLD_CHART"]), f"{Path(os.environ['OLD_PROGRAM']).parent}:{release.path}"
     release.scale(3)
@@ -185,7 +185,7 @@ def upgrade_from_latest(directory):
     assert state() == before
 
 
-def upgrade_from_0_3_0(directory):
+def upgrade_from_chart_0_3_0(directory):
     """Releases of the chart of 0.3.0 keep their volumes, their secret, their cluster name and their data."""
     release = old_release(directory, "ringdove")
     old_chart = release.chart
@@ -241,4 +241,4 @@ def upgrade_from_0_3_0(directory):
 
 
 if __name__ == "__main__":
-    main(installation, upgrade_from_latest, upgrade_from_0_3_0)
+    main(installation, upgrade_from_latest, upgrade_from_chart_0_3_0)
