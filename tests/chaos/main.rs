@@ -14,7 +14,7 @@ mod workers;
 
 use ringdove_testkit::faults::rows::Row;
 use ringdove_testkit::faults::stage::{Effort, Settings, run};
-use ringdove_testkit::faults::{report, rows, upgrade};
+use ringdove_testkit::faults::{report, rows};
 use ringdove_testkit::operations::scenarios;
 use ringdove_testkit::permits::{busy_permits, permit};
 use ringdove_testkit::{program, tools};
@@ -25,9 +25,6 @@ use std::time::Duration;
 fn smoke(name: &str) {
     if name.starts_with("upgrade") && program::released().is_none() {
         return;
-    }
-    if name.starts_with("upgrade-") && !upgrade::release_has_directories() {
-        return tools::skip("the released program has no data directories");
     }
     let _permits = busy_permits();
     run_once(rows::ROWS.iter().find(|row| row.name == name).expect("a row"));

@@ -151,10 +151,9 @@ fn a_full_disk_refuses_writes_until_space_is_freed() {
     });
 }
 
-/// `tests/it/folders` holds a data directory from each commit that introduced or extended the disk format.
-/// All of these directories contain this data, and those of releases contain more.
+/// `tests/it/folders` holds the data directory of a single node from each release. All of them contain this data, and more.
 #[test]
-fn directories_of_earlier_builds_are_opened() {
+fn directories_of_all_releases_are_opened() {
     let _permit = permit();
     let root = tempfile::tempdir().expect("a directory");
     let expected = [
@@ -175,7 +174,7 @@ fn directories_of_earlier_builds_are_opened() {
     let directories =
         fs::read_dir(directories).expect("folders").map(|entry| entry.expect("a directory").path());
     let directories: Vec<PathBuf> = directories.collect();
-    assert!(directories.len() >= 8, "{directories:?}");
+    assert!(directories.len() >= 5, "{directories:?}");
     for directory in directories {
         let data = root.path().join(directory.file_name().expect("a commit"));
         copy(&directory, &data);
@@ -337,7 +336,7 @@ fn a_directory_that_cannot_be_used_is_named_with_the_remedy() {
     assert!(refusal(&root.path().join("notes.txt"), &[]).contains("notes.txt"));
 }
 
-/// A node begins its journal at the newest level. Older versions could not open that segment after a downgrade.
+/// A node begins its journal at the newest level. The previous release could not open that segment after a downgrade.
 #[test]
 fn a_node_in_a_cluster_of_a_lower_level_removes_its_newer_segments() {
     let _permit = permit();
@@ -357,7 +356,11 @@ fn a_node_in_a_cluster_of_a_lower_level_removes_its_newer_segments() {
         let mut node = serve(&data, &["--seed", &seed]);
         eventually("all segments have the cluster's level", STOP_DEADLINE, || {
             let found = segments();
-            found.iter().all(|(_, head)| head.level == Level::FIRST).then_some(()).ok_or(format!("{found:?}"))
+            found
+                .iter()
+                .all(|(_, head)| head.level == Level::OLDEST)
+                .then_some(())
+                .ok_or(format!("{found:?}"))
         });
         node.stop(STOP_DEADLINE);
     };

@@ -1,4 +1,4 @@
-//! Key groups in real nodes: the remedy that the log names, restarts, backups, and the programs of earlier releases.
+//! Key groups in real nodes: the remedy that the log names, restarts, backups, and the program of the previous release.
 
 use ringdove_core::resp::Reply;
 use ringdove_testkit::clients::{content, run};
@@ -82,7 +82,7 @@ fn a_cluster_keeps_the_default_list_of_an_earlier_release_without_a_warning() {
 }
 
 #[test]
-fn programs_that_have_had_no_upgrade_write_grouped_keys_and_import_them_only_if_they_know_groups() {
+fn the_released_program_writes_and_imports_grouped_keys() {
     let Some(path) = released() else { return };
     let old = || without_settings(Command::new(&path));
     let _permit = permit();
@@ -94,19 +94,9 @@ fn programs_that_have_had_no_upgrade_write_grouped_keys_and_import_them_only_if_
         Reply::Integer(2_000)
     );
 
-    if run(old().args(["promote", "--help"])).status.success() {
-        let output = run(old().args([
-            "import",
-            &format!("ringdove://{}", source.quic),
-            "--quic",
-            &target.quic.to_string(),
-        ]));
-        if content(old().args(["node", "--help"])).contains("--key-groups") {
-            assert!(output.status.success(), "{output:?}");
-            assert_eq!(target.connect().words("DBSIZE").unwrap(), Reply::Integer(2_000));
-        } else {
-            assert!(String::from_utf8_lossy(&output.stderr).contains("key groups"), "{output:?}");
-        }
-        assert_eq!(target.connect().words("SET still open").unwrap().error(), None);
-    }
+    let url: String = format!("ringdove://{}", source.quic);
+    let output = run(old().args(["import", &url, "--quic", &target.quic.to_string()]));
+    assert!(output.status.success(), "{output:?}");
+    assert_eq!(target.connect().words("DBSIZE").unwrap(), Reply::Integer(2_000));
+    assert_eq!(target.connect().words("SET still open").unwrap().error(), None);
 }

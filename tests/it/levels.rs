@@ -1,5 +1,7 @@
 //! Feature levels as users see them. `tests/support/src/faults/upgrade.rs` replaces nodes of one build with nodes of another.
 
+use crate::data_directory::refusal;
+use crate::returning::copy;
 use bytes::Bytes;
 use ringdove_client::pki::{Secret, Trust};
 use ringdove_client::quic::{ClientConnection, DownReason, Hello};
@@ -8,13 +10,14 @@ use ringdove_core::ids::{Level, NodeId};
 use ringdove_core::resp::Reply;
 use ringdove_server::clock::Clock;
 use ringdove_server::quic::{Links, LocalFuture, Mesh, MeshConfig, Rejection};
-use ringdove_testkit::cluster::Cluster;
-use ringdove_testkit::program::ringdove;
+use ringdove_testkit::cluster::{Cluster, Fault};
+use ringdove_testkit::permits::permit;
+use ringdove_testkit::ports::free_port;
+use ringdove_testkit::process::{Process, START_DEADLINE, start, start_released, start_with};
 use std::net::{Ipv4Addr, SocketAddr};
-use std::process::Stdio;
+use std::path::{Path, PathBuf};
 use std::rc::Rc;
 use std::sync::mpsc;
-use std::time::Duration;
 
 const SECRET: &str = "a secret for two programs";
 
@@ -51,12 +54,17 @@ fn explicit_replica_counts_are_applied() {
     }
 }
 
-/// A member of a cluster with a level that no program supports yet.
-struct Later;
+/// The links of a node that has no level in common with this build.
+struct Refusing {
+    reason: fn(&Hello) -> String,
+    /// Gets the address of each node that is refused.
+    refused: mpsc::Sender<SocketAddr>,
+}
 
-impl Links for Later {
+impl Links for Refusing {
     fn outdated(&self, hello: &Hello) -> Option<String> {
-        Some(Level::NEWEST.next().outdates(Level(hello.protocol_max)))
+        let _unheard = self.refused.send(hello.quic);
+        Some((self.reason)(hello))
     }
 
     fn link_up(&self, _: NodeId, _: &Hello, _: SocketAddr) {}
@@ -74,34 +82,107 @@ impl Links for Later {
     }
 }
 
+/// A peer that refuses every node, until this value is dropped.
+struct OtherBuild {
+    quic: SocketAddr,
+    refused: mpsc::Receiver<SocketAddr>,
+    _end: tokio::sync::oneshot::Sender<()>,
+}
+
+impl OtherBuild {
+    fn start(reason: fn(&Hello) -> String) -> OtherBuild {
+        let quic: SocketAddr = (Ipv4Addr::LOCALHOST, free_port()).into();
+        let ((told, listens), (sender, refused)) = (mpsc::channel(), mpsc::channel());
+        let (_end, ended) = tokio::sync::oneshot::channel::<()>();
+        std::thread::spawn(move || {
+            ringdove_server::runtime().unwrap().block_on(async {
+                let trust = Trust::from_secret(&Secret::new(SECRET).unwrap()).unwrap();
+                let config = MeshConfig::new(quic, trust, NodeId(7), Clock::default());
+                let _mesh = Mesh::bind(config, Rc::new(Refusing { reason, refused: sender })).unwrap();
+                told.send(()).unwrap();
+                let _ended = ended.await;
+            });
+        });
+        listens.recv_timeout(START_DEADLINE).unwrap();
+        OtherBuild { quic, refused, _end }
+    }
+
+    /// A build before the previous release.
+    fn older() -> OtherBuild {
+        OtherBuild::start(|hello| Level(hello.protocol_min).outdates(Level(Level::OLDEST.0 - 1)))
+    }
+
+    /// Starts a node whose only seed is this peer, and waits until that node has failed.
+    fn failed_joiner(&self) -> Process {
+        let flags = ["--seed", &self.quic.to_string()];
+        let mut node: Process = start_with(&flags, |command| _ = command.env("RINGDOVE_SECRET", SECRET));
+        assert_eq!(node.wait(START_DEADLINE).code(), Some(1));
+        node
+    }
+}
+
 #[test]
 fn a_build_too_old_for_the_cluster_exits_with_an_error() {
-    let (told, address) = mpsc::channel();
-    let (end, ended) = tokio::sync::oneshot::channel::<()>();
-    let later = std::thread::spawn(move || {
-        ringdove_server::runtime().unwrap().block_on(async {
-            let trust = Trust::from_secret(&Secret::new(SECRET).unwrap()).unwrap();
-            let listen = (Ipv4Addr::LOCALHOST, 0).into();
-            let config = MeshConfig::new(listen, trust, NodeId(7), Clock::default());
-            let mesh = Mesh::bind(config, Rc::new(Later)).unwrap();
-            told.send(mesh.advertised_addr()).unwrap();
-            let _ended = ended.await;
-        });
-    });
-    let seed = address.recv_timeout(Duration::from_secs(20)).unwrap().to_string();
-    let mut command = ringdove();
-    command.env("RINGDOVE_SECRET", SECRET).args(["node", "--seed", &seed]);
-    for listener in ["--resp", "--quic", "--admin"] {
-        command.args([listener, "127.0.0.1:0"]);
-    }
-    let output = command.stdin(Stdio::null()).output().unwrap();
-    drop(end);
-    later.join().unwrap();
-    let said = String::from_utf8_lossy(&output.stderr);
-    assert_eq!(output.status.code(), Some(1), "{said}");
+    let _permit = permit();
+    let later = OtherBuild::start(|hello| Level::NEWEST.next().outdates(Level(hello.protocol_max)));
+    let node: Process = later.failed_joiner();
     let needed = format!("level {}", Level::NEWEST.next());
     let supported = format!("supports level {} at most", Level::NEWEST);
     for part in ["can't join", &needed, &supported, env!("CARGO_PKG_VERSION"), "install"] {
+        node.lines.wait_for(part);
+    }
+}
+
+#[test]
+fn a_node_exits_before_it_joins_a_cluster_that_is_held_below_the_oldest_level() {
+    let _permit = permit();
+    let Some(held) = start_released(&["--hold-level"]) else { return };
+    held.serve();
+    let mut node: Process = start(&["--seed", &held.quic.to_string()]);
+    assert_eq!(node.wait(START_DEADLINE).code(), Some(1));
+    node.lines.wait_for(&Level::older_cluster(held.quic));
+    let status = held.status().expect("a status");
+    assert!(status.level < Level::OLDEST.0);
+    assert_eq!(status.members.len(), 1);
+}
+
+#[test]
+fn an_older_build_ends_a_new_node_but_not_the_restart_of_a_current_cluster() {
+    let mut cluster = Cluster::with_directories(3, &[], Fault::Kill);
+    cluster.has_all_copies();
+    assert_eq!(cluster.connect(0).words("SET dove grey").unwrap().error(), None);
+    cluster.kill_all();
+    let forgotten = OtherBuild::older();
+    cluster.flags.extend(["--seed".to_owned(), forgotten.quic.to_string()]);
+    cluster.environment.push(("RINGDOVE_SECRET", SECRET.into()));
+    // One node is no majority, so only its directory shows that its cluster is current.
+    cluster.restart(0);
+    assert_eq!(forgotten.refused.recv_timeout(START_DEADLINE), Ok(cluster.nodes[0].quic));
+    // A node that has met the same peer later has exited by now.
+    forgotten.failed_joiner().lines.wait_for(&Level::older_cluster(forgotten.quic));
+    (1..3).for_each(|index| cluster.restart(index));
+    cluster.serves();
+    assert!(cluster.nodes.iter_mut().all(|node| node.is_running()));
+    assert_eq!(cluster.connect(0).words("GET dove").unwrap(), Reply::Bulk(b"grey".to_vec()));
+}
+
+#[test]
+fn a_held_cluster_forms_at_the_oldest_level() {
+    assert_eq!(Cluster::with_flags(1, &["--hold-level"]).status().level, Level::OLDEST.0);
+}
+
+#[test]
+fn the_level_of_a_directory_that_needs_a_migration_cannot_be_held() {
+    let _permit = permit();
+    let root = tempfile::tempdir().expect("a directory");
+    let data: PathBuf = root.path().join("data");
+    copy(&Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/it/folders/9b22a85e"), &data);
+    let (path, said) = (data.to_str().expect("UTF-8"), refusal(&data, &["--hold-level"]));
+    for part in [path, "is at level 6", "start without --hold-level"] {
         assert!(said.contains(part), "`{part}` is missing in {said}");
     }
+    let Some(released) = start_released(&["--data", path, "--hold-level"]) else { return };
+    released.serve();
+    assert_eq!(released.status().expect("a status").level, 6);
+    assert_eq!(released.connect().words("GET dove").unwrap(), Reply::Bulk(b"white".to_vec()));
 }

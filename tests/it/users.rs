@@ -96,13 +96,11 @@ fn a_node_refuses_to_start_without_the_users_of_its_file() {
     let _permit = permit();
     let root = tempfile::tempdir().expect("a directory");
     let (data, path) = (root.path().join("data"), root.path().join("users.acl"));
-    let flags = ["--acl-file", path.to_str().expect("UTF-8"), "--hold-level"];
+    let flags = ["--acl-file", path.to_str().expect("UTF-8")];
     assert!(refusal(&data, &flags).contains("users.acl"));
     fs::write(&path, "\nuser app on hush").expect("a file");
     let said = refusal(&data, &flags);
     assert!(said.contains("users.acl, line 2: rule 2: Syntax error") && !said.contains("hush"), "{said}");
-    fs::write(&path, FILE).expect("a file");
-    assert!(refusal(&data, &flags).contains("--acl-file needs a cluster at level 4"));
 }
 
 /// The categories of each command and subcommand, and the access to keys that its key specifications name.

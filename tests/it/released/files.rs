@@ -40,7 +40,6 @@ const DEADLINE: Duration = Duration::from_secs(60);
 /// The cluster's journal was compacted after a restart. Then two members joined and left, and some values changed again.
 pub struct Release {
     commit: &'static str,
-    level: Level,
     incarnation: u64,
     voter: &'static str,
     /// The lists that read what all three hold, apart from `stored.txt`.
@@ -56,7 +55,6 @@ pub struct Release {
 
 pub const RELEASE_0_3_0: Release = Release {
     commit: "c19634b5",
-    level: Level(5),
     incarnation: 0x5179_0bc7_0000_0000,
     voter: "b9177b7bbc565ff7",
     stored: &["stored-0.2.0.txt", "stored-0.3.0.txt"],
@@ -68,7 +66,6 @@ pub const RELEASE_0_3_0: Release = Release {
 
 const RELEASE_0_4_0: Release = Release {
     commit: "9b22a85e",
-    level: Level(6),
     incarnation: 0x4634_a153_0000_0000,
     voter: "37e2804117070b35",
     stored: &["stored-0.2.0.txt", "stored-0.3.0.txt", "stored-0.4.0.txt"],
@@ -80,7 +77,6 @@ const RELEASE_0_4_0: Release = Release {
 
 const RELEASE_0_5_0: Release = Release {
     commit: "913b620e",
-    level: Level(7),
     incarnation: 0x408a_e08b_0000_0000,
     voter: "04369286b7bd3015",
     stored: &["stored-0.2.0.txt", "stored-0.3.0.txt", "stored-0.4.0.txt", "stored-0.5.0.txt"],
@@ -129,9 +125,8 @@ fn the_data_directory_of_0_2_0_is_opened_with_its_raft_log() {
     let _permit = permit();
     let (_root, data) = copied("folders/adb3b3e8");
     for _ in 0..2 {
-        let mut node = serve(&data, &["--hold-level"]);
-        let status = node.status().expect("a status");
-        assert_eq!((status.incarnation, status.level), (INCARNATION, 4));
+        let mut node = serve_at(Level::OLDEST, &data);
+        assert_eq!(node.status().expect("a status").incarnation, INCARNATION);
         let resumed = node.lines.wait_for("resuming the Raft log");
         assert!(resumed[0].contains(VOTER), "{resumed:?}");
         node.lines.wait_for("a parameter follows the value that the cluster stores");
@@ -152,11 +147,12 @@ fn without_its_raft_log_that_directory_begins_another_incarnation() {
     expect_recorded_data(&node, &["stored.txt", "stored-0.2.0.txt"]);
 }
 
-/// Starts a node on a released directory, and waits until its cluster is at `level`, which is that of the release or the newest.
+/// Starts a node on a released directory, and waits until its cluster is at `level`, which is the oldest or the newest.
 fn serve_at(level: Level, data: &Path) -> Process {
-    let holds = format!("--hold-level={}", level < Level::NEWEST);
-    let flags = ["--data", data.to_str().expect("UTF-8"), &holds];
-    let node = start_with(&flags, |command| _ = command.env(LEVEL_AFTER_MS, "100"));
+    // `--hold-level` is refused for a directory that needs a migration.
+    let level_after_ms: &str = if level < Level::NEWEST { "86400000" } else { "100" };
+    let flags = ["--data", data.to_str().expect("UTF-8")];
+    let node = start_with(&flags, |command| _ = command.env(LEVEL_AFTER_MS, level_after_ms));
     node.serve();
     eventually("the cluster is at the level", DEADLINE, || match node.status()?.level {
         found if found == level.0 => Ok(()),
@@ -210,7 +206,7 @@ impl Release {
 
     fn directory_is_opened_and_its_values_change(&self) {
         let _permit = permit();
-        for level in [self.level, Level::NEWEST] {
+        for level in [Level::OLDEST, Level::NEWEST] {
             let (_root, data) = copied(&self.directory());
             let mut node = serve_at(level, &data);
             assert_eq!(node.status().expect("a status").incarnation, self.incarnation);
@@ -230,7 +226,7 @@ impl Release {
 
     fn standby_refuses_writes_until_it_is_promoted(&self) {
         let _permit = permit();
-        for level in [self.level, Level::NEWEST] {
+        for level in [Level::OLDEST, Level::NEWEST] {
             let (_root, data) = copied(&self.standby());
             let mut node = serve_at(level, &data);
             expect_standby(&node);
@@ -250,7 +246,8 @@ impl Release {
     /// Without `--over`, the import accepts the standby only because it recognises the source.
     fn standby_follows_its_source_again_at_another_level(&self) {
         let _permit = permit();
-        for (source_level, standby_level) in [(self.level, Level::NEWEST), (Level::NEWEST, self.level)] {
+        for (source_level, standby_level) in [(Level::OLDEST, Level::NEWEST), (Level::NEWEST, Level::OLDEST)]
+        {
             let [(_first, source), (_second, standby)] =
                 [self.directory(), self.standby()].map(|path| copied(&path));
             let (source, standby) = (serve_at(source_level, &source), serve_at(standby_level, &standby));

@@ -1,4 +1,4 @@
-//! Tests upgrades from a released build under load: a rolling upgrade with a rollback, an upgrade of all
+//! Tests upgrades from the previous release under load: a rolling upgrade with a rollback, an upgrade of all
 //! nodes at once, and an upgrade that is interrupted by outages.
 //!
 //! `RINGDOVE_RELEASED` holds the path of the released program. Each test ends by reading back every
@@ -30,12 +30,10 @@ const PUBLISH_EVERY: Duration = Duration::from_millis(5);
 const CHANNEL: &str = "upgrade";
 const NODES: usize = 3;
 
-/// What the successor of a Raft leader logs when it campaigns, from version 0.3.0 on.
+/// What the successor of a Raft leader logs when it campaigns.
 const SUCCESSOR_CAMPAIGNS: &str = "asking for a vote as the Raft leader's successor";
-/// What a voter logs when it receives the request of such a campaign, from version 0.3.0 on.
-const SUCCESSOR_ASKS: &str = "the Raft leader's successor asks for a vote";
-/// What a new Raft leader logs. Version 0.1.0 has the second wording.
-const ELECTED: [&str; 2] = ["elected Raft leader", "leading the agreed log"];
+/// What a new Raft leader logs.
+const ELECTED: &str = "elected Raft leader";
 
 /// The Raft log of each place, as it was when the last node there had stopped.
 type RaftLogs = BTreeMap<usize, StoredLog>;
@@ -51,17 +49,12 @@ fn released_program() -> PathBuf {
     crate::program::released().expect("RINGDOVE_RELEASED names a released program")
 }
 
-/// The newest level of the released program, which prints it as in `ringdove 0.1.1 (protocol 3)`.
+/// The newest level of the released program, which prints it as in `ringdove 0.5.0 (protocol 7)`.
 fn released_level() -> Level {
     let output = Command::new(released_program()).arg("-V").output().expect("the released program runs");
     let version = String::from_utf8_lossy(&output.stdout);
     let level = version.split_once("(protocol ").and_then(|(_, rest)| rest.split(')').next()?.parse().ok());
     Level(level.unwrap_or_else(|| panic!("no level in `{version}`")))
-}
-
-/// Whether the released program has data directories. Version 0.1.0 has none.
-pub fn release_has_directories() -> bool {
-    released_level() > Level::FIRST
 }
 
 /// Makes the cluster start with the released build. Upgraded nodes will not raise the feature level yet.
@@ -82,7 +75,6 @@ fn shortened_level_wait(stage: &Stage) -> Option<Duration> {
 
 /// Like `begin_released`, but gives each node a data directory.
 pub fn begin_released_with_directories(stage: &mut Stage) {
-    assert!(release_has_directories(), "the released program has no data directories");
     begin_released(stage);
     stage.hosts.directories = Some(tempfile::tempdir().expect("a directory"));
 }
@@ -230,16 +222,12 @@ fn replace_all(stage: &mut Stage, build: Build, logs: &mut RaftLogs) -> Done {
     };
     wait("all nodes vote", DEADLINE, has_all_voters)?;
     let output = |place: usize| Output::from_now(&stage.hosts.at(place).lines);
-    let former = output(leader);
     let others: Vec<Output> = (0..NODES).filter(|&place| place != leader).map(output).collect();
     replace(stage, leader, build, logs)?;
-    // A campaign after a timeout is not marked as a transfer, and has a term of its own. Not every release logs the mark.
+    // A campaign after a timeout is not marked as a transfer, and has a term of its own.
     let took_over = |successor: &Output| {
-        let marked = match build {
-            Build::Current => successor.terms(SUCCESSOR_CAMPAIGNS),
-            Build::Released => former.terms(SUCCESSOR_ASKS),
-        };
-        ELECTED.iter().flat_map(|elected| successor.terms(elected)).any(|term| marked.contains(&term))
+        let marked: Vec<u64> = successor.terms(SUCCESSOR_CAMPAIGNS);
+        successor.terms(ELECTED).iter().any(|term| marked.contains(term))
     };
     match others.iter().any(took_over) {
         true => Ok(()),
@@ -275,7 +263,7 @@ fn replace(stage: &mut Stage, place: usize, build: Build, logs: &mut RaftLogs) -
 /// Checks that the node that has just stopped at `place` continued the Raft log of the node before it. A node that
 /// cannot use a log takes a new voter id, and a node that only reads a log adds no entries.
 fn expect_continued_log(stage: &Stage, place: usize, logs: &mut RaftLogs) -> Done {
-    let Some(directory) = stage.hosts.directory(place).filter(|_| released_level() >= Level::DURABLE) else {
+    let Some(directory) = stage.hosts.directory(place) else {
         return Ok(());
     };
     // Read a copy, so that the next node is the first to open the file.

@@ -125,7 +125,7 @@ impl Hosts {
     fn program(&self) -> Command {
         let mut command =
             without_settings(Command::new(self.program.clone().unwrap_or_else(program::current)));
-        // Earlier releases do not know these settings.
+        // A released program keeps its defaults.
         if self.program.is_none() {
             command.env(program::IN_MEMORY, "true");
             command
