@@ -270,7 +270,7 @@ groups:
         labels: { severity: ticket }
         annotations:
           summary: The standby of {{ $labels.instance }} has not been found equal to its source recently
-          action: "`ringdove status` shows whether the import is comparing keys. Both clusters and the import need version 0.4.0 or later."
+          action: "`ringdove status` shows whether the import is comparing keys."
       - alert: RingdoveStandbyWarns
         expr: ringdove_standby_warnings > 0
         for: 1h
