@@ -1,4 +1,4 @@
-//! Key groups in real nodes: the remedy that the log names, restarts, backups, and the programs of earlier releases.
+//! Key groups in real nodes: the remedy that the log names, restarts, backups, and the program of the previous release.
 
 use ringdove_core::resp::Reply;
 use ringdove_testkit::clients::{content, run};
@@ -82,7 +82,7 @@ fn a_cluster_keeps_the_default_list_of_an_earlier_release_without_a_warning() {
 }
 
 #[test]
-fn programs_that_have_had_no_upgrade_write_grouped_keys_and_import_them() {
+fn the_released_program_writes_and_imports_grouped_keys() {
     let Some(path) = released() else { return };
     let old = || without_settings(Command::new(&path));
     let _permit = permit();
