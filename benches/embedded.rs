@@ -5,12 +5,10 @@
 //! bytes, and a map of strings with the default codec, JSON.
 //!
 //! Run with `cargo bench --bench embedded`.
-#![allow(deprecated, reason = "`Raw` is the value type of the maps that need no codec")]
 
 use dashmap::DashMap;
-use ringdove::codec::Json;
+use ringdove::codec::{Binary, Json};
 use ringdove::embed::LocalCaller;
-use ringdove::map::Raw;
 use ringdove::{Map, Node};
 use ringdove_testkit::bench::{Failure, block_on, median, results};
 use std::collections::HashMap;
@@ -33,9 +31,9 @@ trait Text {
     fn sample() -> Self;
 }
 
-impl Text for Raw {
-    fn sample() -> Raw {
-        Raw(String::sample().into_bytes())
+impl Text for Vec<u8> {
+    fn sample() -> Vec<u8> {
+        String::sample().into_bytes()
     }
 }
 
@@ -52,15 +50,15 @@ trait Store: Sync {
     async fn set(&self, key: &str, value: &Self::Value);
 }
 
-impl Store for Map<str, Raw, LocalCaller> {
+impl Store for Map<str, Vec<u8>, LocalCaller, Binary> {
     const NAME: &str = "ringdove";
-    type Value = Raw;
+    type Value = Vec<u8>;
 
-    async fn get(&self, key: &str) -> Option<Raw> {
+    async fn get(&self, key: &str) -> Option<Vec<u8>> {
         Map::get(self, key).await.expect("the node serves")
     }
 
-    async fn set(&self, key: &str, value: &Raw) {
+    async fn set(&self, key: &str, value: &Vec<u8>) {
         Map::set(self, key, value).await.expect("the node serves");
     }
 }
@@ -81,7 +79,7 @@ impl Store for Map<str, String, LocalCaller, Json> {
 /// Aligned, so that the locks of two shards are in different cache lines.
 #[derive(Default)]
 #[repr(align(128))]
-struct Shard(RwLock<HashMap<String, Raw>>);
+struct Shard(RwLock<HashMap<String, Vec<u8>>>);
 
 struct Sharded {
     hasher: RandomState,
@@ -89,34 +87,34 @@ struct Sharded {
 }
 
 impl Sharded {
-    fn shard(&self, key: &str) -> &RwLock<HashMap<String, Raw>> {
+    fn shard(&self, key: &str) -> &RwLock<HashMap<String, Vec<u8>>> {
         &self.shards[self.hasher.hash_one(key) as usize % SHARDS].0
     }
 }
 
 impl Store for Sharded {
     const NAME: &str = "RwLock<HashMap>";
-    type Value = Raw;
+    type Value = Vec<u8>;
 
-    async fn get(&self, key: &str) -> Option<Raw> {
+    async fn get(&self, key: &str) -> Option<Vec<u8>> {
         self.shard(key).read().unwrap_or_else(PoisonError::into_inner).get(key).cloned()
     }
 
-    async fn set(&self, key: &str, value: &Raw) {
+    async fn set(&self, key: &str, value: &Vec<u8>) {
         let (shard, key, value) = (self.shard(key), key.to_owned(), value.clone());
         shard.write().unwrap_or_else(PoisonError::into_inner).insert(key, value);
     }
 }
 
-impl Store for DashMap<String, Raw> {
+impl Store for DashMap<String, Vec<u8>> {
     const NAME: &str = "dashmap";
-    type Value = Raw;
+    type Value = Vec<u8>;
 
-    async fn get(&self, key: &str) -> Option<Raw> {
+    async fn get(&self, key: &str) -> Option<Vec<u8>> {
         DashMap::get(self, key).map(|entry| entry.clone())
     }
 
-    async fn set(&self, key: &str, value: &Raw) {
+    async fn set(&self, key: &str, value: &Vec<u8>) {
         self.insert(key.to_owned(), value.clone());
     }
 }
@@ -194,13 +192,13 @@ async fn bench() -> Result<(), Failure> {
     let mut rows = Vec::new();
     for keys in KEYS {
         let node = Node::builder().ephemeral_ports().start().await?;
-        let map = node.map::<str, Raw>("bench").await?;
+        let map = node.open::<str, Vec<u8>>("bench").codec(Binary).await?;
         // A node of its own, so that each store has the same number of keys.
         let json_node = Node::builder().ephemeral_ports().start().await?;
         let json = json_node.open::<str, String>("bench").await?;
         let sharded =
             Sharded { hasher: RandomState::new(), shards: std::array::from_fn(|_| Shard::default()) };
-        let dashmap: DashMap<String, Raw> = DashMap::new();
+        let dashmap: DashMap<String, Vec<u8>> = DashMap::new();
         let names = [
             fill(&map, keys).await,
             fill(&json, keys).await,

@@ -5,10 +5,9 @@
 //! - The share of a Rust client's reads that leave its zone.
 //!
 //! Run with `cargo bench --bench replica_reads`.
-#![allow(deprecated, reason = "the values are `Raw` bytes")]
 
+use ringdove::codec::Binary;
 use ringdove::embed::LocalCaller;
-use ringdove::map::Raw;
 use ringdove::{Client, ClientConfig, Map};
 use ringdove_testkit::bench::load::Load;
 use ringdove_testkit::bench::servers::{Node, cpu_us_of};
@@ -55,9 +54,10 @@ async fn percent_across_zones(nodes: &[Node]) -> Result<f64, Failure> {
         Ok(nodes[1].status().await?["counters"]["local_reads"].as_f64().ok_or("a counter is missing")?)
     };
     let client = Client::connect(ClientConfig::new([nodes[0].quic.to_string()]).zone(ZONES[1])).await?;
-    let (map, before): (Map<str, Raw, Client>, f64) = (client.unnamed(), local_reads().await?);
+    let (map, before): (Map<str, Vec<u8>, Client, Binary>, f64) =
+        (client.open_unnamed().codec(Binary).await?, local_reads().await?);
     for _ in 0..WRITES {
-        map.set(&random_key(), &Raw(vec![7; 64])).await?;
+        map.set(&random_key(), &vec![7; 64]).await?;
         for _ in 0..READS_PER_WRITE {
             map.get(&random_key()).await?;
         }
@@ -66,12 +66,12 @@ async fn percent_across_zones(nodes: &[Node]) -> Result<f64, Failure> {
 }
 
 /// The mean time of a `get` in nanoseconds.
-async fn get_ns(map: &Map<str, Raw, LocalCaller>, has_writes: bool) -> Result<f64, Failure> {
+async fn get_ns(map: &Map<str, Vec<u8>, LocalCaller, Binary>, has_writes: bool) -> Result<f64, Failure> {
     const WRITES: usize = 2_000;
     let mut reading: Duration = Duration::ZERO;
     for _ in 0..WRITES {
         if has_writes {
-            map.set(&random_key(), &Raw(vec![7; 64])).await?;
+            map.set(&random_key(), &vec![7; 64]).await?;
         }
         let keys: [String; READS_PER_WRITE] = std::array::from_fn(|_| random_key());
         let start = Instant::now();
@@ -91,9 +91,10 @@ async fn compare_embedded() -> Result<(), Failure> {
         tokio::time::sleep(Duration::from_millis(100)).await;
     }
     let single = builder().start().await?;
-    let maps: [Map<str, Raw, LocalCaller>; 2] = [member.unnamed(), single.unnamed()];
+    let maps: [Map<str, Vec<u8>, LocalCaller, Binary>; 2] =
+        [member.open_unnamed().codec(Binary).await?, single.open_unnamed().codec(Binary).await?];
     for (map, number) in maps.iter().flat_map(|map| (0..KEYS).map(move |number| (map, number))) {
-        map.set(&format!("key:{number:012}"), &Raw(vec![7; 64])).await?;
+        map.set(&format!("key:{number:012}"), &vec![7; 64]).await?;
     }
     for (has_writes, load) in [(true, "with writes"), (false, "without writes")] {
         let mut runs: [Vec<f64>; 2] = Default::default();

@@ -5,7 +5,7 @@
 //!
 //! - [`Client`] connects to a cluster over QUIC, and sends each command directly to the primary of its key.
 //! - [`Node`] runs a cluster member inside your program. The [`config`] module defines its settings.
-//! - Both provide [`Map`]s, which offer typed keys and values, collections, streams, counters, locks, watches, scans and
+//! - Both provide [`Map`]s, which offer typed keys and values, collections, streams, locks, watches, scans and
 //!   [`Script`]s. Both also support [`Transaction`]s and publish/subscribe.
 //! - A map stores its values as JSON, unless you choose another [`codec`].
 //! - [`types`] re-exports the types that appear in their arguments and results.
@@ -48,33 +48,6 @@ pub use ringdove_server::{
 #[cfg(feature = "sim")]
 #[doc(hidden)]
 pub use ringdove_sim as sim;
-
-/// The paths under which released programs reach the types that are now in [`types`]. All other items in these modules
-/// may change at any time.
-#[doc(hidden)]
-pub mod engine {
-    pub use ringdove_commands::{command, op};
-    pub use ringdove_core::{
-        client_wire, database, dedup, frame, hlc, ids, level, mutants, notifications, pubsub, quorum, resp,
-        table, time,
-    };
-    pub use ringdove_engine::*;
-    pub use ringdove_families::rdb;
-    pub use ringdove_session as session;
-    pub use ringdove_store::{self as store, record};
-}
-
-/// Like [`engine`], for the types of the client and the server.
-#[doc(hidden)]
-pub mod drivers {
-    pub use ringdove_client::pki;
-    pub use ringdove_server::*;
-
-    pub mod quic {
-        pub use ringdove_client::quic::{dialer as client, *};
-        pub use ringdove_server::quic::*;
-    }
-}
 
 /// Runs the example in the README as a doctest.
 #[cfg(doctest)]

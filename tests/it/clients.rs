@@ -1,5 +1,4 @@
 //! Clients that read at followers, and the limits of the Rust client.
-#![allow(deprecated, reason = "the released ways to open a map must keep working")]
 
 use futures_util::future::{join, join_all};
 use ringdove::{Client, ClientConfig, Error, Node};
@@ -49,7 +48,8 @@ fn the_rust_client_reads_in_its_zone() {
     let cluster = three_zones(&[]);
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().expect("a runtime");
     let config = ClientConfig::new([cluster.nodes[0].quic.to_string()]).zone("b");
-    let map = runtime.block_on(Client::connect(config)).unwrap().unnamed::<str, u64>();
+    let map =
+        runtime.block_on(async { Client::connect(config).await?.open_unnamed::<str, u64>().await }).unwrap();
     let local_reads = || cluster.nodes[1].status().unwrap().counters["local_reads"];
     runtime.block_on(async {
         for number in 0..100 {
@@ -94,7 +94,7 @@ fn the_rust_client_waits_for_items_longer_than_its_deadline() {
         let seeds = cluster.nodes.iter().map(|node| node.quic.to_string());
         let client = Client::connect(ClientConfig::new(seeds).deadline(DEADLINE)).await.expect("up");
         let jobs =
-            client.map::<str, u32>("jobs").await.expect("a map").list::<u32, _>("{j}jobs").expect("a key");
+            client.open::<str, u32>("jobs").await.expect("a map").list::<u32, _>("{j}jobs").expect("a key");
         assert_eq!(jobs.pop_back_within(Duration::ZERO).await, Ok(None));
         assert_eq!(jobs.pop_back_within(Duration::from_millis(20)).await, Ok(None));
         let wait = Duration::from_secs(60);
@@ -143,12 +143,13 @@ fn an_embedded_node_has_typed_collections() {
         let seed = cluster.nodes[0].quic.to_string();
         let builder = Node::builder().ephemeral_ports().seed(&seed).expect("an address");
         let node = builder.start().await.expect("it starts");
-        let map = node.map::<str, u32>("games").await.expect("a map");
+        let map = node.open::<str, u32>("games").await.expect("a map");
         for round in 0..8 {
             let key = |kind: &str| format!("{kind} {round}");
             let hash = map.hash::<str, (u8, String), _>(&*key("hash")).expect("a key");
             assert_eq!(hash.set("ann", &(1, "x".to_owned())).await, Ok(true));
             assert_eq!(hash.get("ann").await, Ok(Some((1, "x".to_owned()))));
+            let hash = map.hash::<str, i64, _>(&*key("hash")).expect("a key");
             assert_eq!((hash.increment("wins", 5).await, hash.increment("wins", -7).await), (Ok(5), Ok(-2)));
             assert!(matches!(hash.increment("ann", 1).await, Err(Error::Command(_))));
 

@@ -1,11 +1,11 @@
 //! Calls of an embedded node, most of which run on the caller's thread.
-#![allow(deprecated, reason = "the released ways to open a map must keep working")]
 
 use futures_util::{FutureExt, TryStreamExt};
+use ringdove::codec::{Binary, Utf8};
 use ringdove::config::NodeConfig;
 use ringdove::embed::LocalCaller;
-use ringdove::engine::resp::Reply;
-use ringdove::map::{SetOptions, Text};
+use ringdove::map::SetOptions;
+use ringdove::types::Reply;
 use ringdove::{Client, ClientConfig, Error, Event, Map, Node};
 use ringdove_testkit::cluster::Cluster;
 use ringdove_testkit::resp::Resp;
@@ -23,14 +23,14 @@ type Counts = Map<str, u64, LocalCaller>;
 
 async fn start() -> (Node, Counts) {
     let node = Node::builder().ephemeral_ports().start().await.unwrap();
-    let map = node.map("counts").await.unwrap();
+    let map = node.open("counts").await.unwrap();
     (node, map)
 }
 
 async fn start_in(directory: &Path) -> (Node, Counts) {
     let config = NodeConfig { data: Some(directory.to_owned()), ..NodeConfig::default() };
     let node = Node::builder().config(config).ephemeral_ports().start().await.unwrap();
-    let (map, start): (Counts, Instant) = (node.unnamed(), Instant::now());
+    let (map, start): (Counts, Instant) = (node.open_unnamed().await.unwrap(), Instant::now());
     while let Err(error) = map.get("any").await {
         assert!(start.elapsed() < PATIENCE, "{error}");
         tokio::time::sleep(Duration::from_millis(10)).await;
@@ -64,11 +64,12 @@ async fn short_commands_run_on_the_callers_thread() {
     is_direct(async || map.get_many(["b", "a", "{a}"]).await, vec![None, Some(1), None]).await;
     is_direct(async || map.get_many(["{a}", "a"]).await, vec![None, Some(1)]).await;
     is_direct(async || map.delete("b").await, false).await;
-    let long = node.map::<u64, String>("long").await.unwrap();
+    let long = node.open::<u64, String>("long").await.unwrap();
     long.set(&7, &"x".repeat(100_000)).await.unwrap();
     assert_eq!(long.get(&7).await.unwrap().unwrap().len(), 100_000);
     node.command(&[b"LPUSH", b"list", b"item"]).await.unwrap();
-    assert_eq!(node.bytes().get(b"list").await, Err(Error::WrongType));
+    let bytes = node.open_unnamed::<[u8], Vec<u8>>().codec(Binary).await.unwrap();
+    assert_eq!(bytes.get(b"list").await, Err(Error::WrongType));
     node.shutdown().await;
 }
 
@@ -82,7 +83,7 @@ async fn reads_are_direct_with_a_data_directory_and_writes_survive_a_crash() {
     drop(node);
     // The handle is still alive, and must not keep the node or the lock on its directory.
     let start = Instant::now();
-    while ringdove::drivers::journal::Directory::open(directory.path()).is_err() {
+    while ringdove_server::journal::Directory::open(directory.path()).is_err() {
         assert!(start.elapsed() < PATIENCE, "the dropped node still holds its directory");
         tokio::time::sleep(Duration::from_millis(10)).await;
     }
@@ -156,7 +157,7 @@ async fn concurrent_callers_get_the_replies_to_their_replicated_writes() {
         is_settled.then_some(()).ok_or(String::new())
     };
     ringdove_testkit::wait::eventually("every partition has two replicas", PATIENCE, has_two_replicas);
-    let map: Counts = first.unnamed();
+    let map = first.open_unnamed::<str, i64>().into_future().now_or_never().unwrap().unwrap();
     let caller = || async {
         let mut sums: Vec<i64> = Vec::new();
         for key in 0..KEYS {
@@ -184,7 +185,8 @@ async fn concurrent_callers_get_the_replies_to_their_replicated_writes() {
 #[tokio::test]
 async fn monitors_trackers_and_subscribers_see_embedded_calls() {
     let (node, _) = start().await;
-    let (map, ok) = (node.unnamed::<str, Text>(), Reply::Simple("OK".into()));
+    let (map, ok) =
+        (node.open_unnamed::<str, String>().codec(Utf8).await.unwrap(), Reply::Simple("OK".into()));
     let mut client = Resp::connect(node.addresses().resp).unwrap();
     assert_eq!(client.words("CONFIG SET notify-keyspace-events E$").unwrap(), ok);
     let mut events = node.subscribe(["__keyevent@0__:set"]).await.unwrap();
@@ -285,10 +287,10 @@ async fn handles_keep_their_maps_when_the_node_changes_its_cluster() -> Result<(
 async fn a_transaction_reaches_the_map_of_another_nodes_handle() -> Result<(), Error> {
     let (first, counts) = start().await;
     let second = Node::builder().ephemeral_ports().start().await.unwrap();
-    let other: Counts = second.map("other").await?;
+    let other: Counts = second.open("other").await?;
     assert_eq!(other.id(), counts.id());
     second.transaction(async |tx| tx.put(&counts, "key", &1)).await?;
-    let same: Counts = second.map("counts").await?;
+    let same: Counts = second.open("counts").await?;
     assert_eq!((same.get("key").await?, other.get("key").await?), (Some(1), None));
     drop(first);
     Ok(())

@@ -158,7 +158,7 @@ fn make_mistakes() {
             Node::builder().config(NodeConfig::default()).ephemeral_ports().partitions(8).start().await?;
 
         let (first, other) = (MapOptions::new().ttl(MINUTE), MapOptions::new().idle(MINUTE));
-        for name in ["same", "by_node", "by_client", "by_both"] {
+        for name in ["same", "by_node", "by_client"] {
             node.open::<str, ()>(name).options(first).await?;
         }
         for options in [first, MapOptions::new()] {
@@ -169,11 +169,6 @@ fn make_mistakes() {
             node.open::<str, ()>("by_node").options(options).await?;
             client.open::<str, ()>("by_client").options(options).await?;
         }
-        #[allow(deprecated, reason = "these methods take options too")]
-        tokio::try_join!(
-            node.map_with::<str, ()>("by_both", other),
-            client.map_with::<str, ()>("by_both", other)
-        )?;
         client.open_unnamed::<str, ()>().options(first).await?;
         Ok(())
     });
@@ -193,7 +188,6 @@ fn settings_without_effect_cause_one_warning_each() {
         ("map=\"same\"", 0),
         ("map=\"by_node\"", 1),
         ("map=\"by_client\"", 1),
-        ("map=\"by_both\"", 2),
         ("the unnamed map has none", 1),
     ] {
         assert_eq!(

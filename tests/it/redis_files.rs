@@ -1,8 +1,8 @@
 //! Tests `ringdove restore` with the files that Redis and Valkey leave behind.
 
 use crate::redis_source::{DEADLINE, Source, assert_same, load_library, run};
-use ringdove::engine::rdb;
 use ringdove::types::Reply;
+use ringdove_families::rdb;
 use ringdove_testkit::cluster::Cluster;
 use ringdove_testkit::program::ringdove;
 use ringdove_testkit::resp::encode;

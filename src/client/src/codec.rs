@@ -128,7 +128,7 @@ impl Integer for u64 {}
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Json;
 
-/// The compact [postcard](https://postcard.jamesmunns.com/wire-format) format, which the deprecated `map` methods use too.
+/// The compact [postcard](https://postcard.jamesmunns.com/wire-format) format.
 ///
 /// It stores neither names nor types, so bytes that were written for another type may decode as a wrong value. It cannot read
 /// types that need a self-describing format, such as `serde_json::Value` and enums with `#[serde(tag)]`.

@@ -1,7 +1,7 @@
 #![doc = include_str!("../README.md")]
 //!
 //! Start with [`Client`], which connects to a cluster over QUIC and sends each command directly to the primary of its
-//! key. A [`Map`] offers typed keys and values, collections, streams, counters, locks, watches, scans and [`Script`]s. Its
+//! key. A [`Map`] offers typed keys and values, collections, streams, locks, watches, scans and [`Script`]s. Its
 //! [`codec`] stores the values as JSON by default. [`types`]
 //! lists the other types that appear in arguments and results.
 //!

@@ -24,8 +24,7 @@ use owner::Owner;
 use ringdove_client::client::{NodeLink, OpenedMaps, Translation, WriteSequence};
 use ringdove_client::error::Error;
 use ringdove_client::map::{
-    Answer, Caller, Key, Libraries, Map, MapOpener, MapOptions, OpenMap, Raw, ReplyBuffer, Transaction,
-    Value, ValueCodec, WantedEncoding,
+    Answer, Caller, Key, Libraries, MapOpener, OpenMap, ReplyBuffer, Transaction, WantedEncoding,
 };
 use ringdove_client::subscription::{self, Feed, Message, Subscription, subscription};
 use ringdove_commands::command::CommandError;
@@ -97,59 +96,6 @@ impl Node {
     /// so the request does not wait for the cluster.
     pub fn open_unnamed<K: Key + ?Sized, V>(&self) -> OpenMap<K, V, LocalCaller> {
         OpenMap::new(self.caller.clone(), None)
-    }
-
-    /// A handle to a named map. A map that doesn't exist yet is created without defaults.
-    ///
-    /// # Errors
-    /// See [`Node::map_with`].
-    ///
-    /// # Cancel safety
-    /// If the future is dropped, the map may still be created.
-    #[deprecated(
-        since = "0.4.0",
-        note = "may decode a wrong value; use `open`, with `.codec(Postcard)` for existing data"
-    )]
-    pub async fn map<K: Key + ?Sized, V: Value>(&self, name: &str) -> Result<Map<K, V, LocalCaller>, Error> {
-        self.caller.open_for_values(name, MapDefaults::default()).await
-    }
-
-    /// A handle to a named map. A map that doesn't exist yet is created with `options` as its defaults.
-    ///
-    /// # Errors
-    /// Returns [`Error::MapRefused`] if the name is invalid or there are too many maps, and [`Error::ClusterDown`] if
-    /// the cluster can't create the map in time.
-    ///
-    /// # Cancel safety
-    /// If the future is dropped, the map may still be created.
-    #[deprecated(
-        since = "0.4.0",
-        note = "may decode a wrong value; use `open`, with `.codec(Postcard)` for existing data"
-    )]
-    pub async fn map_with<K: Key + ?Sized, V: Value>(
-        &self,
-        name: &str,
-        options: MapOptions,
-    ) -> Result<Map<K, V, LocalCaller>, Error> {
-        self.caller.open_for_values(name, options.defaults()).await
-    }
-
-    /// A handle to the unnamed map, which is the map that Redis clients see.
-    #[deprecated(
-        since = "0.4.0",
-        note = "may decode a wrong value; use `open_unnamed`, with `.codec(Postcard)` for existing data"
-    )]
-    pub fn unnamed<K: Key + ?Sized, V: Value>(&self) -> Map<K, V, LocalCaller> {
-        Map::with_id(self.caller.clone(), MapId(0), ValueCodec)
-    }
-
-    /// A handle to the unnamed map that treats keys and values as raw bytes.
-    #[deprecated(
-        since = "0.4.0",
-        note = "its collections may decode wrong values; use `open_unnamed` with `.codec(Binary)`"
-    )]
-    pub fn bytes(&self) -> Map<[u8], Raw, LocalCaller> {
-        Map::with_id(self.caller.clone(), MapId(0), ValueCodec)
     }
 
     /// A handle to the cluster's libraries of Lua functions.
@@ -379,19 +325,6 @@ impl LocalCaller {
                 return Ok(reply);
             }
         }
-    }
-
-    async fn open_for_values<K: Key + ?Sized, V: Value>(
-        &self,
-        name: &str,
-        defaults: MapDefaults,
-    ) -> Result<Map<K, V, LocalCaller>, Error> {
-        let map: MapId = self.map_id(name, defaults).await?;
-        self.check_defaults(map, &MapDefinition { name: name.to_owned(), defaults }).await;
-        if V::IS_POSTCARD {
-            self.maps.use_postcard(self, name, map).await?;
-        }
-        Ok(Map::with_id(self.clone(), map, ValueCodec))
     }
 
     async fn subscribe<C: AsRef<[u8]>>(

@@ -2,7 +2,6 @@
 //! neighbouring files use the others. It is written like programs that rely on the items: names, arguments and
 //! results are those of the releases, enums are matched in full, and structs without a default are written out. If
 //! something no longer compiles here, it breaks such programs.
-#![allow(deprecated, reason = "released items must keep working")]
 
 use bytes::Bytes;
 use ringdove::config::{
@@ -14,22 +13,19 @@ use ringdove::config::{
     Limits, LineFormat, ListenAddress, LogFilter, LogFormat, Millis, NodeConfig, Origin, PartitionCount,
     Password, RespTls, Settings, Switch, SyncPolicy,
 };
-use ringdove::drivers::node::serve::{Addresses, StartError};
-use ringdove::drivers::pki::files::{self, FilesError};
-use ringdove::drivers::pki::{Role, Secret, SecretError, TlsError, Trust};
 use ringdove::embed::{self, LocalCaller, NodeError};
-use ringdove::engine::client_wire::ClusterView;
-use ringdove::engine::ids::{
-    Epoch, Incarnation, MapId, NodeId, PartitionId, Sequence, Slot, TableVersion, Version,
-};
-use ringdove::engine::resp::{Reply, ReplyError, ReplyLimits};
-use ringdove::engine::table::{ClusterSettings, MapDefaults, Survival};
 use ringdove::error::WriteOutcome;
 use ringdove::map::{
-    Coded, Counter, FencingToken, Inserted, Key, List, Lock, MapOptions, Raw, Scan, Set, SetOptions,
-    SetOutcome, SortedSet, Text, TimeToLive, Value, Versioned,
+    FencingToken, Inserted, Key, List, Lock, MapOptions, Raw, Scan, Set, SetOptions, SetOutcome, SortedSet,
+    TimeToLive, Versioned,
+};
+use ringdove::types::{
+    Addresses, ClusterSettings, ClusterView, Epoch, Incarnation, MapDefaults, MapId, NodeId, PartitionId,
+    Reply, ReplyError, ReplyLimits, Role, Secret, SecretError, Sequence, Slot, StartError, Survival,
+    TableVersion, TlsError, Trust, Version,
 };
 use ringdove::{Caller, Client, ClientConfig, Error, Event, Map, Message, Node, NodeBuilder, Subscription};
+use ringdove_client::pki::files::{self, FilesError};
 use std::borrow::Cow;
 use std::ffi::OsString;
 use std::fmt::{Debug, Display};
@@ -57,11 +53,10 @@ fn types_can_do_what_they_could() {
     is_handle::<Client>();
     is_handle::<ClientConfig>();
     is_handle::<Map<str, u64, Client>>();
-    is_handle::<Map<[u8], Raw, LocalCaller>>();
+    is_handle::<Map<[u8], Vec<u8>, LocalCaller, ringdove::codec::Binary>>();
     is_shared::<Subscription>();
     is_shared::<Scan<str, Client>>();
     is_shared::<Lock<Client>>();
-    is_handle::<Counter<Client>>();
     is_handle::<ringdove::map::Hash<str, u64, Client>>();
     is_handle::<List<u64, LocalCaller>>();
     is_handle::<Set<str, Client>>();
@@ -78,11 +73,9 @@ fn types_can_do_what_they_could() {
     has_default::<SetOptions>();
     is_small::<MapOptions>();
     has_default::<MapOptions>();
-    is_small::<Coded<u8>>();
     is_id::<FencingToken>();
     is_value::<Raw>();
-    is_value::<Text>();
-    has_default::<(Raw, Text, Coded<u8>)>();
+    has_default::<Raw>();
 
     is_handle::<NodeConfig>();
     is_handle::<Settings>();
@@ -162,15 +155,13 @@ fn the_types_of_0_2_0_can_do_what_they_could() {
 #[test]
 fn the_types_of_0_4_0_can_do_what_they_could() {
     use ringdove::codec::{Binary, Json, Postcard, Utf8};
-    use ringdove::map::{
-        BloomFilter, Document, InTransaction, JsonKey, LoadOptions, OpenMap, ValueCodec, Watch,
-    };
+    use ringdove::map::{BloomFilter, Document, InTransaction, JsonKey, LoadOptions, OpenMap, Watch};
     fn is_ordered<T: Ord + Hash>() {}
     is_handle::<(ringdove::JsonMap<str, u64>, Document<u64, Client>, BloomFilter<str, LocalCaller>)>();
     is_shared::<(OpenMap<str, u64, Client>, Watch<u64>, ringdove::LockGuard)>();
     is_shared::<InTransaction<'static, Set<str, Client>, Client>>();
-    is_small::<(Json, Postcard, Utf8, Binary, ValueCodec, JsonKey<u8>, LoadOptions)>();
-    has_default::<(Json, Postcard, Utf8, Binary, ValueCodec, JsonKey<u8>, KeyGroups)>();
+    is_small::<(Json, Postcard, Utf8, Binary, JsonKey<u8>, LoadOptions)>();
+    has_default::<(Json, Postcard, Utf8, Binary, JsonKey<u8>, KeyGroups)>();
     is_ordered::<JsonKey<u8>>();
     is_value::<KeyGroups>();
     is_parsed::<KeyGroups>();
@@ -250,20 +241,6 @@ fn errors_say_whether_a_write_was_done() {
     }
 }
 
-/// A type that serde doesn't support.
-#[derive(Debug, PartialEq)]
-struct Flag(bool);
-
-impl Value for Flag {
-    fn to_bytes(&self) -> Result<Cow<'_, [u8]>, Error> {
-        Ok(Cow::Borrowed(if self.0 { b"yes" } else { b"no" }))
-    }
-
-    fn from_bytes(bytes: Vec<u8>) -> Result<Flag, Error> {
-        Ok(Flag(bytes == b"yes"))
-    }
-}
-
 struct User(u32);
 
 impl Key for User {
@@ -286,30 +263,26 @@ struct Fake;
 impl Caller for Fake {
     async fn call(&self, map: MapId, args: &[&[u8]]) -> Result<Reply, Error> {
         assert_eq!((map, args), (MapId(7), &[&b"GET"[..], b"user:1"][..]));
-        Ok(Reply::Bulk(b"yes".to_vec()))
+        Ok(Reply::Bulk(b"true".to_vec()))
     }
 }
 
 #[test]
-fn programs_bring_their_own_keys_values_and_callers() {
-    let map: Map<User, Flag, Fake> = Map::new(Fake, MapId(7));
+fn programs_bring_their_own_keys_and_callers() {
+    let map: Map<User, bool, Fake> = Map::with_id(Fake, MapId(7), ringdove::codec::Json);
     let id: MapId = map.clone().id();
     assert_eq!(id, MapId(7));
     let runtime = tokio::runtime::Builder::new_current_thread().build().expect("a runtime");
-    assert_eq!(runtime.block_on(map.get(&User(1))), Ok(Some(Flag(true))));
+    assert_eq!(runtime.block_on(map.get(&User(1))), Ok(Some(true)));
 }
 
 /// A new build reads the data that an old one stored.
 #[test]
-fn keys_and_values_are_stored_as_they_were() {
+fn keys_are_stored_as_they_were() {
     fn key<K: Key + ?Sized>(key: &K, stored: &[u8]) {
         let bytes: Cow<'_, [u8]> = key.to_bytes().expect("bytes");
         assert_eq!(&*bytes, stored);
         let _: K::Owned = K::from_bytes(bytes.into_owned()).expect("a key");
-    }
-    fn value<V: Value + PartialEq + Debug>(value: V, stored: &[u8]) {
-        assert_eq!(&*value.to_bytes().expect("bytes"), stored);
-        assert_eq!(V::from_bytes(stored.to_vec()), Ok(value));
     }
     key("user:1", b"user:1");
     key(&"user:1".to_owned(), b"user:1");
@@ -327,14 +300,6 @@ fn keys_and_values_are_stored_as_they_were() {
     key(&-1i64, b"-1");
     key(&-1i128, b"-1");
     key(&-1isize, b"-1");
-    key(&Coded((1u8, true)), &[1, 1]);
-    value(300u64, &[0xac, 0x02]);
-    value((true, Some("a".to_owned()), vec![-1i32]), &[1, 1, 1, b'a', 1, 1]);
-    value(Raw(vec![0, 255]), &[0, 255]);
-    value(Raw::from("raw"), b"raw");
-    value(Text("text".to_owned()), b"text");
-    value(Text::from("text"), b"text");
-    assert!(matches!(Text::from_bytes(vec![255]), Err(Error::Decode(_))));
 }
 
 #[test]

@@ -5,7 +5,7 @@ use ringdove::Error;
 use ringdove::codec::{Binary, Codec, Decimal, Encoding, Integer, Json, Postcard, Utf8};
 use ringdove::config::KeyGroups;
 use ringdove::error::WriteOutcome;
-use ringdove::map::{EntryCodec, JsonKey, Key, LoadOptions, MapOptions, ValueCodec};
+use ringdove::map::{EntryCodec, JsonKey, Key, LoadOptions, MapOptions};
 use ringdove::types::{FilesError, Secret, Slot, TlsError, Trust};
 use std::borrow::Cow;
 use std::fmt::Debug;
@@ -43,7 +43,6 @@ fn codecs_store_values_as_they_did() {
     }
     value(Json, (true, Some("a".to_owned()), vec![-1.5f64]), br#"[true,"a",[-1.5]]"#);
     value(Postcard, 300u64, &[0xac, 0x02]);
-    value(ValueCodec, 300u64, &[0xac, 0x02]);
     value(Utf8, "text".to_owned(), b"text");
     value(Utf8, -7i8, b"-7");
     value(Binary, vec![0u8, 255], &[0, 255]);

@@ -1,7 +1,6 @@
 //! Every operation of version 0.1.1 on hashes, lists, sets and sorted sets, with the types of its results.
-#![allow(deprecated, reason = "the released ways to open a map must keep working")]
 
-use ringdove::map::{Hash, List, Set, SortedSet, Text, TimeToLive};
+use ringdove::map::{Hash, List, Set, SortedSet, TimeToLive};
 use ringdove::{Caller, Error, Map};
 use std::time::{Duration, SystemTime};
 
@@ -9,30 +8,30 @@ const HOUR: Duration = Duration::from_secs(3_600);
 
 /// Uses one collection of each kind in `map`.
 pub async fn use_all<C: Caller>(map: Map<str, u64, C>) -> Result<(), Error> {
-    use_hash(map.hash::<str, Text, str>("hash")?).await?;
+    use_hash(map.hash::<str, i64, str>("hash")?).await?;
     use_list(map.list::<u64, str>("list")?).await?;
     use_set(map.set_of::<str, str>("set")?).await?;
     use_sorted_set(map.sorted_set::<str, str>("sorted set")?).await
 }
 
-async fn use_hash<C: Caller>(hash: Hash<str, Text, C>) -> Result<(), Error> {
-    let (one, two) = (Text::from("1"), Text::from("2"));
+async fn use_hash<C: Caller>(hash: Hash<str, i64, C>) -> Result<(), Error> {
+    let (one, two) = (1, 2);
     let is_new: [bool; 2] = [hash.set("a", &two).await?, hash.set("a", &one).await?];
     let added: u64 = hash.set_many([("b", &one), ("c", &two)]).await?;
     let sum: i64 = hash.increment("a", 1).await?;
-    let value: Option<Text> = hash.get("a").await?;
+    let value: Option<i64> = hash.get("a").await?;
     assert_eq!((is_new, added, sum, value.as_ref()), ([true, false], 2, 2, Some(&two)));
     let found: [bool; 3] = [hash.contains("b").await?, hash.remove("b").await?, hash.contains("b").await?];
-    let taken: Option<Text> = hash.take("c").await?;
+    let taken: Option<i64> = hash.take("c").await?;
     assert_eq!((found, taken.as_ref()), ([true, true, false], Some(&two)));
-    let all: Vec<(String, Text)> = hash.get_all().await?;
+    let all: Vec<(String, i64)> = hash.get_all().await?;
     let size: (u64, bool) = (hash.len().await?, hash.is_empty().await?);
-    assert_eq!((all, size), (vec![("a".to_owned(), two.clone())], (1, false)));
+    assert_eq!((all, size), (vec![("a".to_owned(), two)], (1, false)));
 
     let () = hash.set_with_ttl("d", &one, HOUR).await?;
     let ttl: TimeToLive = hash.ttl("d").await?;
     assert!(matches!(ttl, TimeToLive::For(left) if left <= HOUR));
-    let value: Option<Text> = hash.get_and_expire("a", HOUR).await?;
+    let value: Option<i64> = hash.get_and_expire("a", HOUR).await?;
     assert_eq!(value, Some(two));
     let changed: [bool; 4] = [
         hash.persist("a").await?,

@@ -3,12 +3,12 @@
 use super::files::{RELEASE_0_3_0, copied};
 use super::lists::{changed, missing};
 use crate::data_directory::serve;
-use ringdove::drivers::admin_http::{
+use ringdove_client::pki::{Role, files};
+use ringdove_server::admin_http::{
     AsideView, ClusterStatus, CriticalZoneView, DataDirectoryView, ExceededLimitView, FaultyLinkView,
     FindingView, LargePartitionView, LocksView, MisfitView, QuarantineView, RefusalView, RefusedJoinerView,
     SetupView, ShortfallView, SlowCommandsView, StandbyView, SubscriberView, WaitingView,
 };
-use ringdove::drivers::pki::{Role, files};
 use ringdove_testkit::http::{get, send};
 use ringdove_testkit::permits::permit;
 use ringdove_testkit::process::{self, Process};

@@ -1,18 +1,15 @@
 //! Every operation of versions 0.1.0 to 0.2.0 on maps, through the client and through a node in this process.
-#![allow(deprecated, reason = "the released ways to open a map must keep working")]
 
-use super::{atomic, collections, open_maps, streams};
+use super::{atomic, collections, old_maps, open_maps, streams};
+use ringdove::codec::Binary;
 use ringdove::config::NodeConfig;
-use ringdove::drivers::node::serve::Addresses;
-use ringdove::drivers::pki::{Secret, SecretError, TlsError, Trust};
 use ringdove::embed::LocalCaller;
-use ringdove::engine::client_wire::ClusterView;
-use ringdove::engine::ids::{Incarnation, MapId, NodeId, PartitionId, Slot, TableVersion, Version};
-use ringdove::engine::resp::Reply;
-use ringdove::engine::table::MapDefaults;
 use ringdove::map::{
-    Counter, FencingToken, Inserted, Lock, MapOptions, Raw, Scan, SetOptions, SetOutcome, Text, TimeToLive,
-    Versioned,
+    FencingToken, Inserted, Lock, MapOptions, Scan, SetOptions, SetOutcome, TimeToLive, Versioned,
+};
+use ringdove::types::{
+    Addresses, ClusterView, Incarnation, MapDefaults, MapId, NodeId, PartitionId, Reply, Secret, SecretError,
+    Slot, TableVersion, TlsError, Trust, Version,
 };
 use ringdove::{Caller, Client, ClientConfig, Error, Event, Map, Message, Node, NodeBuilder, Subscription};
 use ringdove_testkit::permits::permit;
@@ -74,12 +71,9 @@ async fn read_and_write<C: Caller>(map: Map<str, u64, C>) -> Result<(), Error> {
     Ok(())
 }
 
-async fn count_and_lock<C: Caller>(map: Map<String, Text, C>) -> Result<(), Error> {
+async fn count_and_lock<C: Caller>(map: Map<String, i64, C>) -> Result<(), Error> {
     let sum: i64 = map.increment("n", 41).await?;
-    let counter: Counter<C> = map.counter("n")?;
-    assert_eq!((sum, counter.add(1).await?, counter.get().await?), (41, 42, 42));
-    counter.set(-1).await?;
-    assert_eq!(map.get("n").await?, Some(Text::from("-1")));
+    assert_eq!((sum, map.get("n").await?), (41, Some(41)));
 
     let lock: Option<Lock<C>> = map.try_lock("door", HOUR).await?;
     let lock = lock.expect("it is free");
@@ -94,8 +88,8 @@ async fn count_and_lock<C: Caller>(map: Map<String, Text, C>) -> Result<(), Erro
 }
 
 /// The command's name is the first argument; error replies are returned as errors.
-async fn run_commands<C: Caller>(caller: C, bytes: Map<[u8], Raw, C>) -> Result<(), Error> {
-    bytes.set(&b"\0"[..], &Raw::from("x")).await?;
+async fn run_commands<C: Caller>(caller: C, bytes: Map<[u8], Vec<u8>, C, Binary>) -> Result<(), Error> {
+    bytes.set(&b"\0"[..], &b"x".to_vec()).await?;
     let reply: Reply = caller.call(MapId(0), &[b"GET", b"\0"]).await?;
     assert_eq!(reply, Reply::Bulk(b"x".to_vec()));
     assert!(matches!(caller.call(MapId(0), &[b"INCR", b"\0"]).await, Err(Error::Command(_))));
@@ -116,17 +110,17 @@ async fn use_node(node: &Node) -> Result<(), Error> {
     let Addresses { node: _, name, quic, resp, admin }: &Addresses = node.addresses();
     let seed: SocketAddr = node.client_address();
     assert!(name == "one" && seed == *quic && resp != admin);
-    let map: Map<str, u64, LocalCaller> = node.map("by the node").await?;
+    let map: Map<str, u64, LocalCaller> = node.open("by the node").await?;
     read_and_write(map).await?;
     let options = MapOptions { ttl: Some(HOUR), ..MapOptions::default() };
-    let mortal: Map<u64, String, LocalCaller> = node.map_with("mortal", options).await?;
+    let mortal: Map<u64, String, LocalCaller> = node.open("mortal").options(options).await?;
     mortal.set(&1, &"x".to_owned()).await?;
     assert!(matches!(mortal.ttl(&1).await?, TimeToLive::For(_)));
-    count_and_lock(node.unnamed()).await?;
-    collections::use_all(node.map("collections of the node").await?).await?;
-    let bytes: Map<[u8], Raw, LocalCaller> = node.bytes();
+    count_and_lock(node.open_unnamed().await?).await?;
+    collections::use_all(node.open("collections of the node").await?).await?;
+    let bytes: Map<[u8], Vec<u8>, LocalCaller, Binary> = node.open_unnamed().codec(Binary).await?;
     let reply: Reply = node.command(&[b"SET", b"k", b"v"]).await?;
-    assert_eq!((reply.error(), bytes.get(&b"k"[..]).await?), (None, Some(Raw::from("v"))));
+    assert_eq!((reply.error(), bytes.get(&b"k"[..]).await?), (None, Some(b"v".to_vec())));
     let members: usize = node.members().await;
     assert_eq!(members, 1);
     let mut channels: Subscription = node.subscribe(["news"]).await?;
@@ -139,23 +133,24 @@ async fn use_node(node: &Node) -> Result<(), Error> {
 }
 
 async fn use_client(client: Client) -> Result<(), Error> {
-    let map: Map<str, u64, Client> = client.map("by the client").await?;
+    let map: Map<str, u64, Client> = client.open("by the client").await?;
     // Handles and their futures can be sent to other threads.
     tokio::spawn(read_and_write(map)).await.expect("no panic")?;
-    tokio::spawn(collections::use_all(client.map("collections of the client").await?))
+    tokio::spawn(collections::use_all(client.open("collections of the client").await?))
         .await
         .expect("no panic")?;
     let defaults = MapDefaults { ttl_ms: 0, idle_ms: 0, bytes_max: 0 };
     let id: MapId = client.open_map("by the client", defaults).await?;
-    let again: Map<str, u64, Client> = client.map_with("by the client", MapOptions::default()).await?;
+    let again: Map<str, u64, Client> = client.open("by the client").options(MapOptions::default()).await?;
     assert_eq!(again.id(), id);
     streams::use_all(&again).await?;
     atomic::run_scripts(&client, &again).await?;
     atomic::run_transaction(&client, &again).await?;
     open_maps::use_all(&client).await?;
+    old_maps::read_all(&client).await?;
     client.command(&[b"FLUSHDB"]).await?;
-    count_and_lock(client.unnamed()).await?;
-    run_commands(client.clone(), client.bytes()).await?;
+    count_and_lock(client.open_unnamed().await?).await?;
+    run_commands(client.clone(), client.open_unnamed().codec(Binary).await?).await?;
     let mut channels: Subscription = client.subscribe(["mail"]).await?;
     let mut patterns: Subscription = client.subscribe_patterns([b"m*"]).await?;
     let receivers: u64 = client.publish("mail", b"hello").await?;

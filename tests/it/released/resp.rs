@@ -1,7 +1,7 @@
 //! The interface for Redis clients: commands, parameters, INFO, and the replies of commands.
 
 use super::lists::{changed, missing};
-use ringdove::engine::resp::Reply;
+use ringdove::types::Reply;
 use ringdove_testkit::cluster::Cluster;
 use ringdove_testkit::process::{self, Process};
 use ringdove_testkit::resp::Resp;

@@ -5,7 +5,7 @@ use ringdove::config::{
     Credentials, Eviction, EvictionPolicy, FileMode, KeyGroups, LogFormat, NodeConfig, RespTls, ServerMode,
     Settings, SlowLogThreshold, SyncPolicy, ThreadCount,
 };
-use ringdove::engine::table::Survival;
+use ringdove::types::Survival;
 use std::io::Write;
 use std::path::{Path, PathBuf};
 use std::time::Duration;

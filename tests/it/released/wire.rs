@@ -1,15 +1,15 @@
 //! The protocol between nodes and programs with the Rust client of versions 0.1.0 to 0.5.0, byte for byte.
 
 use super::lists::missing;
-use ringdove::drivers::quic::hello::{Hello, Introduction, Login};
-use ringdove::engine::client_wire::frame::{OFFLINE, encode_request};
-use ringdove::engine::client_wire::session::CANCEL_REQUEST;
-use ringdove::engine::client_wire::view::ZONE_REQUEST;
-use ringdove::engine::client_wire::{ClusterView, FromNode, Outcome, Refusal, RequestHead, ToNode};
-use ringdove::engine::dedup::RequestTag;
-use ringdove::engine::ids::{ClientId, Incarnation, MapId, NodeId, PartitionId, TableVersion};
-use ringdove::engine::table::MapDefaults;
 use ringdove::types::Role;
+use ringdove_client::quic::hello::{Hello, Introduction, Login};
+use ringdove_core::client_wire::frame::{OFFLINE, encode_request};
+use ringdove_core::client_wire::session::CANCEL_REQUEST;
+use ringdove_core::client_wire::view::ZONE_REQUEST;
+use ringdove_core::client_wire::{ClusterView, FromNode, Outcome, Refusal, RequestHead, ToNode};
+use ringdove_core::dedup::RequestTag;
+use ringdove_core::ids::{ClientId, Incarnation, MapId, NodeId, PartitionId, TableVersion};
+use ringdove_core::table::MapDefaults;
 use std::collections::BTreeSet;
 
 #[test]

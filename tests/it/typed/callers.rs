@@ -1,8 +1,8 @@
 //! The methods that both `Client` and `Node` have, and the calls whose arguments can keep a future from being `Send`.
 
 use super::MINUTE;
-use ringdove::codec::Utf8;
-use ringdove::map::{MapOptions, Raw, SetOptions, Text, TimeToLive};
+use ringdove::codec::{Binary, Utf8};
+use ringdove::map::{MapOptions, SetOptions, TimeToLive};
 use ringdove::types::Reply;
 use ringdove::{Error, Event};
 
@@ -35,16 +35,14 @@ with_both!(all_ways_to_the_unnamed_map_agree, |caller| {
     let map = caller.open_unnamed::<str, i64>().codec(Utf8).await?;
     caller.transaction(async |tx| tx.put(&map, "n", &1)).await?;
     assert_eq!(map.increment("n", 1).await?, 2);
-    let released = caller.unnamed::<str, Text>();
-    let counter = released.counter("n")?;
-    counter.set(counter.get().await? + 1).await?;
-    assert_eq!((counter.add(1).await?, released.increment("n", 1).await?), (4, 5));
-    assert_eq!(caller.bytes().get(b"n").await?, Some(Raw::from("5")));
+    assert_eq!(caller.open_unnamed::<str, u64>().await?.increment("n", 3).await?, 5);
+    let bytes = caller.open_unnamed::<[u8], Vec<u8>>().codec(Binary).await?;
+    assert_eq!(bytes.get(b"n").await?, Some(b"5".to_vec()));
     assert_eq!(caller.command(&[b"GET", b"n"]).await?, Reply::Bulk(b"5".to_vec()));
     assert_eq!(caller.try_transaction(async |tx| tx.get(&map, "n").await).await, Ok::<_, Error>(Some(5)));
 
-    let named = caller.map_with::<str, u8>("named", MapOptions::new().ttl(MINUTE)).await?;
+    let named = caller.open::<str, u8>("named").options(MapOptions::new().ttl(MINUTE)).await?;
     named.set("n", &7).await?;
-    assert!(matches!(caller.map::<str, u8>("named").await?.ttl("n").await?, TimeToLive::For(_)));
+    assert!(matches!(caller.open::<str, u8>("named").await?.ttl("n").await?, TimeToLive::For(_)));
     Ok(())
 });

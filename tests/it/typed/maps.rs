@@ -4,7 +4,7 @@ use super::{MINUTE, MOMENT, block_on, start};
 use futures_util::future::{join_all, try_join_all};
 use futures_util::{FutureExt, StreamExt, TryStreamExt};
 use ringdove::codec::{Codec, Encoding, Json, Postcard, Utf8};
-use ringdove::map::{JsonKey, LoadOptions, MapOptions, SetOptions, StreamId, TimeToLive, ValueCodec};
+use ringdove::map::{JsonKey, LoadOptions, MapOptions, SetOptions, StreamId, TimeToLive};
 use ringdove::{Caller, Client, ClientConfig, Error, Event, JsonMap, Node, Script};
 use ringdove_core::resp::Reply;
 use ringdove_testkit::permits::permit;
@@ -318,21 +318,6 @@ fn a_map_is_only_opened_with_its_encoding() {
         let refusal = client.open::<str, u64>("values").codec(Postcard).await.expect_err("another encoding");
         assert!(matches!(&refusal, Error::Encoding(text) if text.contains("encoded as `json`")), "{refusal}");
 
-        assert!(matches!(client.map::<str, u64>("values").await, Err(Error::Encoding(_))));
-        assert!(matches!(node.map::<str, u64>("values").await, Err(Error::Encoding(_))));
-
-        // In postcard, 49 is the digit 1.
-        let old = client.map::<str, u64>("old").await?;
-        old.set("n", &49).await?;
-        assert!(
-            matches!(node.open::<str, u64>("old").await, Err(Error::Encoding(text)) if text.contains("Postcard"))
-        );
-        let new = node.open::<str, u64>("old").codec(Postcard).await?;
-        new.set("m", &300).await?;
-        assert_eq!((new.get("n").await?, old.get("m").await?), (Some(49), Some(300)));
-        old.counter("count")?.add(2).await?;
-        assert_eq!(new.with_unchecked_codec::<u64, _>(Utf8).increment("count", 1).await?, 3);
-        assert!(matches!(client.open::<str, u64>("old").await, Err(Error::Encoding(_))));
         assert!(matches!(client.open::<str, u64>("").await, Err(Error::MapRefused(_))));
 
         client.open_unnamed::<str, String>().codec(Utf8).await?.set("greeting", &"hello".to_owned()).await?;
@@ -385,23 +370,6 @@ fn a_map_records_the_codec_of_a_user() {
         );
         Ok(())
     });
-}
-
-#[test]
-#[ignore = "the next test runs it as a program, because a process warns only once"]
-fn decode_with_bytes_left_over() {
-    tracing_subscriber::fmt().init();
-    for bytes in [&[7][..], &[7, 0, 0], &[7, 0]] {
-        assert_eq!(ValueCodec.decode(bytes), Ok(7_u32));
-    }
-}
-
-#[test]
-fn bytes_that_are_left_over_cause_one_warning() {
-    let mut command = std::process::Command::new(std::env::current_exe().unwrap());
-    let output = command.args(["decode_with_bytes_left_over", "--ignored", "--nocapture"]).output().unwrap();
-    let log = String::from_utf8_lossy(&output.stdout);
-    assert!(output.status.success() && log.matches("bytes were left over").count() == 1, "{log}");
 }
 
 #[test]

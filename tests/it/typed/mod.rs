@@ -2,7 +2,6 @@
 //!
 //! `values` and `collections` make each call with each type of key and each codec. `callers` covers the methods of the client and
 //! the node themselves, and all calls that take iterators. The other modules test one feature each.
-#![allow(deprecated, reason = "the released ways to open a map must keep working")]
 
 use ringdove::{Client, ClientConfig, Node, NodeBuilder};
 use ringdove_testkit::permits::permit;

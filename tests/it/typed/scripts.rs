@@ -1,7 +1,8 @@
 //! Scripts and functions.
 
+use ringdove::codec::Json;
 use ringdove::error::WriteOutcome;
-use ringdove::map::{Coded, Libraries};
+use ringdove::map::Libraries;
 use ringdove::{Caller, Error, Map, Script};
 
 const LIBRARY: &str = "#!lua name=counters
@@ -11,8 +12,8 @@ redis.register_function{function_name='peek', flags={'no-writes'}, callback=func
 async fn use_scripts<C: Caller>(map: Map<str, (u8, bool), C>, libraries: Libraries<C>) -> Result<(), Error> {
     // The comment makes the script unknown to the node, so that the first call has to send the source.
     let swap = Script::new(format!("return redis.call('GETSET', KEYS[1], ARGV[1]) -- {}", map.id()));
-    for (new, old) in [((1u8, true), None), ((2, false), Some(Coded((1u8, true))))] {
-        assert_eq!(map.script(&swap).key("k").value(&new).run::<Option<_>>().await?, old);
+    for (new, old) in [((1u8, true), None), ((2, false), Some((1u8, true)))] {
+        assert_eq!(map.script(&swap).key("k").value(&new).run_for_value::<(u8, bool)>().await?, old);
     }
     let refused = map.script(&swap).key("k").arg("x").read_only().run::<()>().await;
     assert!(matches!(refused, Err(Error::Script(_))), "{refused:?}");
@@ -30,7 +31,10 @@ async fn use_scripts<C: Caller>(map: Map<str, (u8, bool), C>, libraries: Librari
 
     let failing = Script::new("redis.call('INCR', KEYS[1]) return redis.call('LLEN', KEYS[1])");
     let error = map.script(&failing).key("n").run::<()>().await.expect_err("a wrong type");
-    assert_eq!((error.write_outcome(), map.increment("n", 0).await?), (WriteOutcome::Unknown, 1));
+    assert_eq!(
+        (error.write_outcome(), map.with_unchecked_codec::<i64, _>(Json).get("n").await?),
+        (WriteOutcome::Unknown, Some(1))
+    );
 
     assert_eq!(libraries.load(LIBRARY).await?, "counters");
     assert!(matches!(libraries.load(LIBRARY).await, Err(Error::Command(_))));
@@ -42,5 +46,5 @@ async fn use_scripts<C: Caller>(map: Map<str, (u8, bool), C>, libraries: Librari
     Ok(())
 }
 
-with_both!(scripts_and_functions_run, |caller| use_scripts(caller.map("map").await?, caller.libraries())
+with_both!(scripts_and_functions_run, |caller| use_scripts(caller.open("map").await?, caller.libraries())
     .await);

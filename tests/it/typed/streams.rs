@@ -48,7 +48,7 @@ async fn use_stream<C: Caller>(map: Map<str, (), C>) -> Result<(), Error> {
 }
 
 async fn use_group<C: Caller>(map: Map<str, (), C>) -> Result<(), Error> {
-    let (jobs, untyped) = (map.stream::<Job, _>("jobs")?, map.stream::<Fields, _>("jobs")?);
+    let (jobs, untyped) = (map.stream::<Job, _>("jobs")?, map.stream_of_fields("jobs")?);
     // The names of options are valid names.
     let group = jobs.group("STREAMS");
     let (ann, bob) = (group.consumer("ann"), group.consumer("BLOCK"));
@@ -117,7 +117,7 @@ fn disconnect_while_blocked(node: &Node) -> std::io::Result<()> {
     Ok(())
 }
 
-with_both!(streams_and_groups_deliver_entries, |caller| use_stream(caller.map("map").await?).await);
+with_both!(streams_and_groups_deliver_entries, |caller| use_stream(caller.open("map").await?).await);
 
 #[test]
 fn the_read_of_a_redis_client_ends_when_it_disconnects() {
@@ -136,7 +136,7 @@ fn every_entry_is_added_and_delivered_once_although_its_primary_dies() {
         let partition = ringdove::types::Slot::of(b"jobs").partition(partitions.len() as u16);
         let primary = partitions[partition.index()].primary.as_ref();
         let victim = cluster.nodes.iter_mut().find(|node| Some(&node.node) == primary).expect("a primary");
-        let jobs = client.unnamed::<str, ()>().stream::<Job, _>("jobs")?;
+        let jobs = client.open_unnamed::<str, ()>().await?.stream::<Job, _>("jobs")?;
         jobs.group("g").create(StreamId::MIN).await?;
         let produce = async {
             for number in 0..JOBS {

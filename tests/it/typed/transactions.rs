@@ -2,9 +2,10 @@
 
 use super::{MINUTE, block_on, start};
 use futures_util::future::{try_join, try_join_all};
+use ringdove::codec::{Binary, Json};
 use ringdove::config::NodeConfig;
 use ringdove::error::WriteOutcome;
-use ringdove::map::{Raw, TimeToLive};
+use ringdove::map::TimeToLive;
 use ringdove::{Caller, Client, ClientConfig, Error, Map, Node, NodeBuilder};
 use ringdove_core::ids::MapId;
 use ringdove_server::admin_http::Health;
@@ -38,18 +39,18 @@ async fn transfer<C: Caller>(accounts: &Map<str, i64, C>, from: &str, to: &str) 
 
 async fn use_transactions<C: Caller>(
     accounts: Map<str, i64, C>,
-    notes: Map<str, Raw, C>,
+    notes: Map<str, Vec<u8>, C, Binary>,
 ) -> Result<(), Error> {
     // A transaction sees its own writes, and others see them only after the commit.
-    notes.set("old", &Raw::from("x")).await?;
+    notes.set("old", &b"x".to_vec()).await?;
     let written = accounts.transaction(async |tx| {
         tx.put(&accounts, "a", &0)?;
-        tx.put_with_ttl(&notes, "new", &Raw::from("y"), MINUTE)?;
+        tx.put_with_ttl(&notes, "new", &b"y".to_vec(), MINUTE)?;
         tx.delete(&notes, "old")?;
         Ok((tx.get(&accounts, "a").await?, tx.get(&notes, "old").await?, accounts.get("a").await?))
     });
     assert_eq!(written.await?, (Some(0), None, None));
-    assert_eq!(notes.get_many(["old", "new"]).await?, [None, Some(Raw::from("y"))]);
+    assert_eq!(notes.get_many(["old", "new"]).await?, [None, Some(b"y".to_vec())]);
     assert!(matches!(notes.ttl("new").await?, TimeToLive::For(_)));
 
     try_join_all((0..8).map(|_| transfer(&accounts, "a", "b"))).await?;
@@ -80,7 +81,7 @@ async fn use_transactions<C: Caller>(
     {
         let result = accounts.transaction(async |tx| {
             tx.put(&accounts, key, &1)?;
-            tx.put_with_ttl(&notes, key, &Raw(vec![0; bytes]), ttl)
+            tx.put_with_ttl(&notes, key, &vec![0; bytes], ttl)
         });
         let result = result.await.map_err(|error| error.write_outcome());
         let expected = if key == "endless" { (Ok(()), true) } else { (Err(WriteOutcome::NotDone), false) };
@@ -100,7 +101,7 @@ fn with_short_values() -> NodeBuilder {
 }
 
 with_both!(transactions_are_atomic, with_short_values(), |caller| {
-    use_transactions(caller.map("map").await?, caller.unnamed()).await
+    use_transactions(caller.open("map").await?, caller.open_unnamed().codec(Binary).await?).await
 });
 
 #[test]
@@ -108,9 +109,13 @@ fn transactions_reach_databases_but_no_reserved_map() {
     let _permit = permit();
     block_on(async {
         let (node, client) = start(with_short_values()).await?;
-        use_transactions(client.map("map").await?, Map::new(client.clone(), MapId::of_database(3))).await?;
+        use_transactions(
+            client.open("map").await?,
+            Map::with_id(client.clone(), MapId::of_database(3), Binary),
+        )
+        .await?;
 
-        let reserved: Map<str, i64, Client> = Map::new(client.clone(), MapId::TRANSACTIONS);
+        let reserved: Map<str, i64, Client> = Map::with_id(client.clone(), MapId::TRANSACTIONS, Json);
         assert_eq!(reserved.set("k", &1).await, Err(Error::UnknownMap));
         assert_eq!(client.transaction(async |tx| tx.put(&reserved, "k", &1)).await, Err(Error::UnknownMap));
         let id: String = MapId::TRANSACTIONS.0.to_string();
@@ -126,7 +131,7 @@ fn a_transaction_that_always_conflicts_gives_up() {
     let _permit = permit();
     block_on(async {
         let node = Node::builder().ephemeral_ports().partitions(4).start().await?;
-        let numbers = node.map::<str, u32>("numbers").await?;
+        let numbers = node.open::<str, u32>("numbers").await?;
         let result = node.transaction(async |tx| {
             let runs: u32 = tx.get(&numbers, "runs").await?.unwrap_or(0);
             numbers.set("runs", &(runs + 1)).await?;
@@ -170,8 +175,10 @@ fn commits_take_effect_once_when_their_coordinator_dies() {
         }
         let (total, is_done) = (AtomicU32::new(0), AtomicBool::new(false));
         let progress = (&total, &is_done);
-        let embedded = (0..32).map(|it| keep_transferring(node.unnamed(), format!("embedded{it}"), progress));
-        let remote = (0..32).map(|it| keep_transferring(client.unnamed(), format!("remote{it}"), progress));
+        let (at_node, at_client) = (node.open_unnamed().await?, client.open_unnamed().await?);
+        let embedded =
+            (0..32).map(|it| keep_transferring(at_node.clone(), format!("embedded{it}"), progress));
+        let remote = (0..32).map(|it| keep_transferring(at_client.clone(), format!("remote{it}"), progress));
         let kill = async {
             while total.load(Relaxed) < 300 {
                 tokio::time::sleep(Duration::from_millis(5)).await;

@@ -5,8 +5,7 @@ use super::collections::use_collections;
 use futures_util::TryStreamExt;
 use ringdove::codec::{Binary, Codec, Json, Postcard, Utf8};
 use ringdove::map::{
-    BorrowKey, Coded, EntryCodec, Inserted, JsonKey, Key, SetOptions, SetOutcome, Text, TimeToLive,
-    ValueCodec, Versioned,
+    BorrowKey, EntryCodec, Inserted, JsonKey, Key, SetOptions, SetOutcome, TimeToLive, Versioned,
 };
 use ringdove::{Caller, Error, Map, Script};
 use std::fmt::Debug;
@@ -40,7 +39,6 @@ with_types! {
     integer_keys_with_postcard: i128 = [&-1, &i128::MAX], Postcard, [(7_u32, true), (300, false)];
     json_keys_with_bytes: JsonKey<(u8, bool)> = [&JsonKey((1, true)), &JsonKey((2, true))], Binary,
         ["a", "b"].map(bytes::Bytes::from);
-    released_types: Coded<u8> = [&Coded(1), &Coded(2)], ValueCodec, ["a", ""].map(Text::from);
 }
 
 async fn use_values<K: TestKey + ?Sized, V: Clone + PartialEq + Debug>(

@@ -9,10 +9,7 @@ use super::routing::Routing;
 use super::write_numbers::{WriteNumber, WriteNumbers, WriteSequence};
 use crate::deadline::deadline_after;
 use crate::error::Error;
-use crate::map::{
-    Caller, Key, Libraries, Map, MapOpener, MapOptions, OpenMap, Raw, Transaction, Value, ValueCodec,
-    WantedEncoding,
-};
+use crate::map::{Caller, Key, Libraries, MapOpener, OpenMap, Transaction, WantedEncoding};
 use crate::pki::{Secret, Trust};
 use crate::quic::ClientDialer;
 use futures_util::future::BoxFuture;
@@ -240,71 +237,6 @@ impl Client {
     /// Like [`open`](Self::open), for the unnamed map, which Redis clients see as database 0. That map records no encoding.
     pub fn open_unnamed<K: Key + ?Sized, V>(&self) -> OpenMap<K, V, Client> {
         OpenMap::new(self.clone(), None)
-    }
-
-    /// Opens a named map. If the map doesn't exist yet, it is created without a default time to live or other limits.
-    ///
-    /// # Errors
-    /// Returns the same errors as [`open_map`](Self::open_map).
-    ///
-    /// # Cancel safety
-    /// If the future is dropped, the map may still be created.
-    #[deprecated(
-        since = "0.4.0",
-        note = "may decode a wrong value; use `open`, with `.codec(Postcard)` for existing data"
-    )]
-    pub async fn map<K: Key + ?Sized, V: Value>(&self, name: &str) -> Result<Map<K, V, Client>, Error> {
-        self.open_for_values(name, MapDefaults::default()).await
-    }
-
-    /// Opens a named map. If the map doesn't exist yet, it is created with `options` as its defaults.
-    ///
-    /// # Errors
-    /// Returns the same errors as [`open_map`](Self::open_map).
-    ///
-    /// # Cancel safety
-    /// If the future is dropped, the map may still be created.
-    #[deprecated(
-        since = "0.4.0",
-        note = "may decode a wrong value; use `open`, with `.codec(Postcard)` for existing data"
-    )]
-    pub async fn map_with<K: Key + ?Sized, V: Value>(
-        &self,
-        name: &str,
-        options: MapOptions,
-    ) -> Result<Map<K, V, Client>, Error> {
-        self.open_for_values(name, options.defaults()).await
-    }
-
-    async fn open_for_values<K: Key + ?Sized, V: Value>(
-        &self,
-        name: &str,
-        defaults: MapDefaults,
-    ) -> Result<Map<K, V, Client>, Error> {
-        let map: MapId = self.open_map(name, defaults).await?;
-        self.check_defaults(map, &MapDefinition { name: name.to_owned(), defaults }).await;
-        if V::IS_POSTCARD {
-            self.inner.maps.use_postcard(self, name, map).await?;
-        }
-        Ok(Map::with_id(self.clone(), map, ValueCodec))
-    }
-
-    /// Returns a typed handle to the unnamed map, which Redis clients see as database 0.
-    #[deprecated(
-        since = "0.4.0",
-        note = "may decode a wrong value; use `open_unnamed`, with `.codec(Postcard)` for existing data"
-    )]
-    pub fn unnamed<K: Key + ?Sized, V: Value>(&self) -> Map<K, V, Client> {
-        Map::with_id(self.clone(), MapId(0), ValueCodec)
-    }
-
-    /// Returns a handle to the unnamed map whose keys and values are raw bytes, exactly as Redis clients see them.
-    #[deprecated(
-        since = "0.4.0",
-        note = "its collections may decode wrong values; use `open_unnamed` with `.codec(Binary)`"
-    )]
-    pub fn bytes(&self) -> Map<[u8], Raw, Client> {
-        Map::with_id(self.clone(), MapId(0), ValueCodec)
     }
 
     /// Returns a handle to the cluster's libraries of Lua functions.

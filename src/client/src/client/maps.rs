@@ -6,7 +6,7 @@
 
 use super::link::{Answer, Link, Pending};
 use crate::error::Error;
-use crate::map::{Caller, MapOpener, WantedEncoding, check_postcard, open_encoded};
+use crate::map::{Caller, MapOpener, WantedEncoding, open_encoded};
 use crate::task::Task;
 use futures_util::future::BoxFuture;
 use ringdove_core::client_wire::frame::RequestHead;
@@ -44,8 +44,6 @@ struct Opened {
     /// The encoding with which the program has opened the map, and whether the map has recorded it.
     encoding: Option<(WantedEncoding, bool)>,
     location: Location,
-    /// Whether a deprecated `map` method has opened the map for values in postcard.
-    suits_postcard: bool,
     /// The defaults that were last compared with those of the map.
     compared: MapDefaults,
 }
@@ -106,8 +104,7 @@ impl OpenedMaps {
             .ok_or_else(|| Error::MapRefused("this client has opened too many maps".to_owned()))?;
         handles.insert(definition.name.clone(), handle);
         let compared: MapDefaults = MapDefaults::default();
-        opened
-            .insert(handle, Opened { definition, encoding: None, location, suits_postcard: false, compared });
+        opened.insert(handle, Opened { definition, encoding: None, location, compared });
         Ok(handle)
     }
 
@@ -121,10 +118,10 @@ impl OpenedMaps {
         }
         let Some(theirs) = owner.state().opened.get(&handle).cloned() else { return Ok(handle) };
         let handle: MapId = self.add(theirs.definition, theirs.location)?;
-        self.state().opened.entry(handle).and_modify(|ours| {
-            ours.encoding = ours.encoding.take().or(theirs.encoding);
-            ours.suits_postcard |= theirs.suits_postcard;
-        });
+        self.state()
+            .opened
+            .entry(handle)
+            .and_modify(|ours| ours.encoding = ours.encoding.take().or(theirs.encoding));
         Ok(handle)
     }
 
@@ -163,21 +160,6 @@ impl OpenedMaps {
         let handle: MapId = self.handle_of(name)?;
         matches!(&self.state().opened.get(&handle)?.encoding, Some((known, true)) if known == wanted)
             .then_some(handle)
-    }
-
-    /// Checks that a deprecated `map` method may use a map for values in postcard, now and in each later cluster.
-    ///
-    /// # Errors
-    /// Returns [`Error::Encoding`] if the map has recorded another encoding. Also fails if the cluster is unavailable.
-    ///
-    /// # Cancel safety
-    /// Dropping the future changes no data.
-    pub async fn use_postcard(&self, caller: &impl Caller, name: &str, handle: MapId) -> Result<(), Error> {
-        if !self.state().opened.get(&handle).is_some_and(|it| it.suits_postcard) {
-            check_postcard(caller, name).await?;
-            self.state().opened.entry(handle).and_modify(|it| it.suits_postcard = true);
-        }
-        Ok(())
     }
 
     /// The id of a handle's map in `cluster`, if the map has been opened there.
@@ -235,7 +217,7 @@ impl OpenedMaps {
 
     async fn open_again(&self, link: &impl NodeLink, handle: MapId) -> Result<MapId, Error> {
         let _turn = self.reopening.lock().await;
-        let Opened { definition, encoding, suits_postcard, .. } = match self.look_up(link, handle) {
+        let Opened { definition, encoding, .. } = match self.look_up(link, handle) {
             Ok(id) => return Ok(id),
             Err(opened) => *opened,
         };
@@ -247,9 +229,6 @@ impl OpenedMaps {
             Some((wanted, _)) => open_encoded(link, &definition, wanted).await?,
             None => link.map_id(&definition.name, definition.defaults).await?,
         };
-        if suits_postcard {
-            check_postcard(link, &definition.name).await?;
-        }
         self.state().opened.entry(handle).and_modify(|it| it.location = (cluster, id));
         Ok(id)
     }

@@ -1,7 +1,6 @@
 //! Writes and reads values of many shapes through every codec, also with types that have changed in between.
 
 use super::*;
-use crate::map::{Raw, Text, ValueCodec};
 use proptest::collection::{btree_map, vec};
 use proptest::option;
 use proptest::prelude::*;
@@ -167,14 +166,12 @@ proptest! {
     #[test]
     fn postcard_has_the_same_bytes_in_both_of_its_forms(value in plain()) {
         prop_assert_eq!(comes_back(Postcard, &value), Ok(true));
-        prop_assert_eq!(comes_back(ValueCodec, &value), Ok(true));
-        prop_assert_eq!(Postcard.encode(&value), ValueCodec.encode(&value));
     }
 
     #[test]
     fn text_and_bytes_are_stored_unchanged(text: String, bytes: Vec<u8>, number: i64) {
-        prop_assert_eq!(Utf8.encode(&text), ValueCodec.encode(&Text(text.clone())).map(|it| it.into_owned().into()));
-        prop_assert_eq!(Binary.encode(&bytes), ValueCodec.encode(&Raw(bytes.clone())).map(|it| it.into_owned().into()));
+        prop_assert_eq!(&*Utf8.encode(&text).unwrap(), text.as_bytes());
+        prop_assert_eq!(&*Binary.encode(&bytes).unwrap(), &bytes[..]);
         prop_assert_eq!(Utf8.encode(&number), Json.encode(&number));
         let results = [comes_back(Utf8, &text), comes_back(Utf8, &number), comes_back(Binary, &bytes), comes_back(Binary, &Bytes::from(bytes))];
         prop_assert!(results.iter().all(|result| *result == Ok(true)));
@@ -190,17 +187,6 @@ proptest! {
         let shorter = Shorter { admin };
         prop_assert!(matches!(read_as::<_, Account, _>(Json, &shorter), Err(Error::Decode(_))));
         prop_assert!(matches!(read_as::<_, Shorter, _>(Postcard, &old), Err(Error::Decode(_))));
-        prop_assert_eq!(read_as(ValueCodec, &old), Ok(Shorter { admin: user }), "released programs keep their result");
-    }
-
-    #[test]
-    fn postcard_reads_a_changed_struct_as_released_programs_do_or_refuses_it(user in 0u32..3, admin in 0u32..300, name in ".?") {
-        fn agrees<V: Serialize + serde::de::DeserializeOwned + PartialEq>(old: &Account) -> bool {
-            let strict = read_as::<_, V, _>(Postcard, old);
-            matches!(strict, Err(Error::Decode(_))) || strict == read_as(ValueCodec, old)
-        }
-        let old = Account { user, admin, name };
-        prop_assert!(agrees::<Reordered>(&old) && agrees::<Longer>(&old) && agrees::<Stricter>(&old));
     }
 }
 

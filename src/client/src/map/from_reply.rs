@@ -1,8 +1,6 @@
 //! Conversion of the results of scripts and functions to Rust types.
 
-#[allow(deprecated, reason = "a released type")]
-use super::Coded;
-use super::{Raw, Text, Value, reply};
+use super::reply;
 use crate::error::Error;
 use ringdove_core::resp::Reply;
 
@@ -13,7 +11,7 @@ use ringdove_core::resp::Reply;
 /// | A number, which loses its fraction, or a string that contains a number | `i32`, `u32`, `i64`, `u64`, `usize`, `f64` |
 /// | A boolean, `nil` or a number | `bool` |
 /// | A string | `String`, [`Raw`] |
-/// | A [`Value`] | [`Coded<V>`]. For a map with a codec, use [`run_for_value`](super::ScriptCall::run_for_value) |
+/// | A value of the map | None; use [`run_for_value`](super::ScriptCall::run_for_value) |
 /// | `nil` or `false`, or another result | `Option<T>` |
 /// | An array | `Vec<T>`, or a tuple of two to four types |
 /// | Anything | [`Reply`], or `()` to ignore the result |
@@ -23,6 +21,16 @@ pub trait FromReply: Sized {
     /// # Errors
     /// Returns [`Error::Decode`] if the reply isn't a value of this type.
     fn from_reply(reply: Reply) -> Result<Self, Error>;
+}
+
+/// A string in a result, which may have any bytes.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Default)]
+pub struct Raw(pub Vec<u8>);
+
+impl<T: Into<Vec<u8>>> From<T> for Raw {
+    fn from(bytes: T) -> Raw {
+        Raw(bytes.into())
+    }
 }
 
 /// Reports a failed conversion as `Error::Decode`, which tells the caller that the script has run.
@@ -53,20 +61,13 @@ impl FromReply for bool {
 
 impl FromReply for String {
     fn from_reply(reply: Reply) -> Result<String, Error> {
-        decoded(reply::present(reply)).map(|Text(text)| text)
+        decoded(reply::text(reply))
     }
 }
 
 impl FromReply for Raw {
     fn from_reply(reply: Reply) -> Result<Raw, Error> {
-        decoded(reply::present(reply))
-    }
-}
-
-#[allow(deprecated, reason = "a released type")]
-impl<V: Value> FromReply for Coded<V> {
-    fn from_reply(reply: Reply) -> Result<Coded<V>, Error> {
-        decoded(reply::present(reply)).map(Coded)
+        decoded(reply::raw(reply)).map(Raw)
     }
 }
 

@@ -3,8 +3,8 @@
 use super::BorrowKey;
 use super::collection::{CollectionRef, handle};
 use super::options::{TimeToLive, millis, unix_millis};
-use super::{Caller, Key, Value, ValueCodec, reply};
-use crate::codec::{Codec, Decimal, Integer};
+use super::{Caller, Key, reply};
+use crate::codec::{Codec, Decimal, Integer, Json};
 use crate::error::Error;
 use ringdove_core::resp::Reply;
 use std::marker::PhantomData;
@@ -25,7 +25,7 @@ use std::time::{Duration, SystemTime};
 /// # Ok(())
 /// # }
 /// ```
-pub struct Hash<F: ?Sized, V, C, E = ValueCodec> {
+pub struct Hash<F: ?Sized, V, C, E = Json> {
     pub(super) codec: E,
     pub(super) collection: CollectionRef<C>,
     pub(super) types: PhantomData<super::Types<F, V>>,
@@ -296,30 +296,5 @@ impl<F: Key + ?Sized, V: Integer, C: Caller, E: Decimal> Hash<F, V, C, E> {
         F: BorrowKey<Q>,
     {
         reply::sum(self.collection.call("HINCRBY", &[&field.to_bytes()?, by.to_string().as_bytes()]).await?)
-    }
-}
-
-impl<F: Key + ?Sized, V: Value, C: Caller> Hash<F, V, C> {
-    /// Adds `by` to the integer in a field, and returns the new value. A field that doesn't exist counts as 0. The
-    /// integer is stored in decimal digits, as in Redis. To read it, add 0, or use a hash whose value type is
-    /// [`Text`](super::Text).
-    ///
-    /// # Errors
-    /// Returns [`Error::Command`] if the stored value isn't a decimal integer, or if the sum overflows. The errors of
-    /// [`set`](Self::set) also apply.
-    ///
-    /// # Cancel safety
-    /// If the future is dropped, the write may still take effect.
-    #[deprecated(
-        since = "0.4.0",
-        note = "`get` may read the result as a wrong value; open the map with `open` instead"
-    )]
-    pub async fn increment<Q: Key + ?Sized>(&self, field: &Q, by: i64) -> Result<i64, Error>
-    where
-        F: BorrowKey<Q>,
-    {
-        reply::integer(
-            self.collection.call("HINCRBY", &[&field.to_bytes()?, by.to_string().as_bytes()]).await?,
-        )
     }
 }

@@ -9,7 +9,32 @@ use std::borrow::Cow;
 /// A type that can be a map's key. Different keys must have different bytes.
 ///
 /// Strings and bytes are stored unchanged, and integers in decimal digits, so that Redis clients
-/// see the same keys. Wrap any other type in [`JsonKey`].
+/// see the same keys. Wrap any other type in [`JsonKey`], or implement this trait. The following type has the bytes that `Coded` wrote
+/// before version 0.6.0:
+///
+/// ```
+/// use ringdove_client::Error;
+/// use ringdove_client::codec::{Codec, Postcard};
+/// use ringdove_client::map::Key;
+/// use std::borrow::Cow;
+///
+/// struct PostcardKey<T>(T);
+///
+/// impl<T: serde::Serialize + serde::de::DeserializeOwned> Key for PostcardKey<T> {
+///     type Owned = Self;
+///
+///     fn to_bytes(&self) -> Result<Cow<'_, [u8]>, Error> {
+///         Postcard.encode(&self.0)
+///     }
+///
+///     fn from_bytes(bytes: Vec<u8>) -> Result<Self, Error> {
+///         Postcard.decode(&bytes).map(PostcardKey)
+///     }
+/// }
+///
+/// assert_eq!(*PostcardKey((1u8, true)).to_bytes()?, [1, 1]);
+/// # Ok::<(), Error>(())
+/// ```
 pub trait Key {
     /// The type of the keys that a scan returns.
     type Owned;
@@ -53,15 +78,6 @@ impl<T: Serialize + DeserializeOwned> Key for JsonKey<T> {
         Json.decode(&bytes).map(JsonKey)
     }
 }
-
-/// A key of any type that serde supports, encoded with postcard. A key that was written for another type may decode as a wrong
-/// value, which does not happen with [`JsonKey`].
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Default)]
-#[deprecated(
-    since = "0.4.0",
-    note = "may decode a wrong value; use `JsonKey` for keys, and `run_for_value` for scripts"
-)]
-pub struct Coded<T>(pub T);
 
 impl Key for str {
     type Owned = String;
@@ -143,25 +159,7 @@ macro_rules! integer_keys {
 
 integer_keys!(u8, u16, u32, u64, u128, usize, i8, i16, i32, i64, i128, isize);
 
-#[allow(deprecated, reason = "a released type")]
-impl<T: Serialize + DeserializeOwned> Key for Coded<T> {
-    type Owned = Coded<T>;
-
-    fn to_bytes(&self) -> Result<Cow<'_, [u8]>, Error> {
-        super::Value::to_bytes(&self.0)
-    }
-
-    fn to_bytes_in<'a>(&'a self, buffer: &'a mut [u8]) -> Result<Cow<'a, [u8]>, Error> {
-        super::Value::to_bytes_in(&self.0, buffer)
-    }
-
-    fn from_bytes(bytes: Vec<u8>) -> Result<Coded<T>, Error> {
-        super::Value::from_bytes(bytes).map(Coded)
-    }
-}
-
 #[cfg(test)]
-#[allow(deprecated, reason = "a released type")]
 mod tests {
     use super::*;
 
@@ -179,7 +177,6 @@ mod tests {
         comes_back(vec![0, 255], &[0, 255]);
         comes_back(-42i64, b"-42");
         comes_back(7u128, b"7");
-        comes_back(Coded((1u8, true)), &[1, 1]);
         comes_back(JsonKey((1u8, true)), b"[1,true]");
     }
 
@@ -187,6 +184,5 @@ mod tests {
     fn other_bytes_are_refused() {
         assert!(matches!(u8::from_bytes(b"256".to_vec()), Err(Error::Decode(_))));
         assert!(matches!(str::from_bytes(vec![0xff]), Err(Error::Decode(_))));
-        assert!(matches!(Coded::<bool>::from_bytes(vec![9]), Err(Error::Decode(_))));
     }
 }

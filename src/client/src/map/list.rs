@@ -1,8 +1,8 @@
 //! Lists: values in order under one key.
 
 use super::collection::{CollectionRef, handle};
-use super::{Caller, ValueCodec, reply};
-use crate::codec::Codec;
+use super::{Caller, reply};
+use crate::codec::{Codec, Json};
 use crate::error::Error;
 use std::marker::PhantomData;
 use std::time::Duration;
@@ -20,7 +20,7 @@ use std::time::Duration;
 /// # Ok(())
 /// # }
 /// ```
-pub struct List<V, C, E = ValueCodec> {
+pub struct List<V, C, E = Json> {
     pub(super) codec: E,
     pub(super) collection: CollectionRef<C>,
     pub(super) types: PhantomData<fn() -> V>,

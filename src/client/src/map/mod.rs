@@ -4,15 +4,14 @@
 //! [`Caller`]. Keys stay readable ([`Key`]): a key `"user:1"` that a program writes in the unnamed map
 //! is `user:1` in `redis-cli`. The map's [codec](crate::codec) encodes the values.
 //!
-//! `open` opens a map with a codec, `key` and `value` define the other encodings, `options` defines the options of writes and
-//! maps, and `reply` converts replies to Rust types. The other submodules implement counters, locks, loads, watches, scans,
+//! `open` opens a map with a codec, `key` defines the encodings of keys, `options` defines the options of writes and
+//! maps, and `reply` converts replies to Rust types. The other submodules implement locks, loads, watches, scans,
 //! collections, streams, scripts and transactions. `lease` renews locks and loads.
 
 mod answer;
 mod bloom_filter;
 mod borrow;
 mod collection;
-mod counter;
 mod document;
 mod from_reply;
 mod guard;
@@ -35,27 +34,23 @@ mod target;
 #[cfg(test)]
 mod tests;
 mod transaction;
-mod value;
 mod watch;
 
 #[doc(hidden)]
 pub use answer::{Answer, ReplyBuffer};
 pub use bloom_filter::BloomFilter;
 pub use borrow::BorrowKey;
-pub use counter::Counter;
 pub use document::Document;
-pub use from_reply::FromReply;
+pub use from_reply::{FromReply, Raw};
 pub use guard::LockGuard;
 pub use hash::Hash;
-#[allow(deprecated, reason = "a released type")]
-pub use key::Coded;
 pub use key::{JsonKey, Key};
 pub use list::List;
 pub use load::LoadOptions;
 pub use lock::Lock;
 pub use open::OpenMap;
 #[doc(hidden)]
-pub use open::{MapOpener, WantedEncoding, check_postcard, open_encoded};
+pub use open::{MapOpener, WantedEncoding, open_encoded};
 pub use options::{MapOptions, SetOptions, SetOutcome, TimeToLive};
 #[doc(inline)]
 pub use ringdove_core::token::FencingToken;
@@ -64,11 +59,9 @@ pub use script::{Libraries, Script, ScriptCall};
 pub use set::Set;
 pub use sorted_set::SortedSet;
 pub use stream::{
-    Claimed, Consumer, ConsumerGroup, EntryCodec, Fields, PendingEntry, Stream, StreamEntry, StreamId,
-    StreamValue, Trim,
+    Claimed, Consumer, ConsumerGroup, EntryCodec, Fields, PendingEntry, Stream, StreamEntry, StreamId, Trim,
 };
 pub use transaction::{InTransaction, Transaction};
-pub use value::{Raw, Text, Value, ValueCodec};
 pub use watch::Watch;
 
 use crate::codec::{Codec, Decimal, Integer, Json};
@@ -130,7 +123,7 @@ type Types<K, V> = (fn(&K), fn() -> V);
 /// Clones are cheap. An operation on one key is atomic. An operation on several keys is atomic for each key, but not as
 /// a whole, unless it is part of a [`transaction`](Map::transaction).
 /// [`Error::write_outcome`] tells whether a failed write was applied.
-pub struct Map<K: ?Sized, V, C, E = ValueCodec> {
+pub struct Map<K: ?Sized, V, C, E = Json> {
     caller: C,
     id: MapId,
     codec: E,
@@ -165,48 +158,6 @@ impl<K: Key + ?Sized, V, C: Caller, E> Map<K, V, C, E> {
     /// `caller`. Unlike `open`, this function does not check `codec` against the map's encoding.
     pub fn with_id(caller: C, id: MapId, codec: E) -> Map<K, V, C, E> {
         Map { caller, id, codec, types: PhantomData }
-    }
-}
-
-impl<K: Key + ?Sized, V: Value, C: Caller> Map<K, V, C> {
-    /// Creates a handle to the map with this id. The handle runs its commands through `caller`.
-    #[deprecated(
-        since = "0.4.0",
-        note = "may decode a wrong value; use `Map::with_id`, with `Postcard` for existing data"
-    )]
-    pub fn new(caller: C, id: MapId) -> Map<K, V, C> {
-        Map::with_id(caller, id, ValueCodec)
-    }
-
-    /// Adds `by` to the integer at `key`, and returns the new value. A key that doesn't exist counts as 0. The integer
-    /// is stored in decimal digits, as in Redis. Read it with [`Counter::get`], or through a map whose value type is
-    /// [`Text`] or [`Raw`].
-    ///
-    /// # Errors
-    /// Returns [`Error::Command`] if the stored value isn't an integer, or the sum overflows.
-    ///
-    /// # Cancel safety
-    /// If the future is dropped, the write may still take effect.
-    #[deprecated(
-        since = "0.4.0",
-        note = "`get` may read the result as a wrong value; open the map with `open`, or use `counter`"
-    )]
-    pub async fn increment<Q: Key + ?Sized>(&self, key: &Q, by: i64) -> Result<i64, Error>
-    where
-        K: BorrowKey<Q>,
-    {
-        self.counter(key)?.add(by).await
-    }
-
-    /// Returns a handle to the integer under a key.
-    ///
-    /// # Errors
-    /// Returns [`Error::Encode`] if the key can't be encoded.
-    pub fn counter<Q: Key + ?Sized>(&self, key: &Q) -> Result<Counter<C>, Error>
-    where
-        K: BorrowKey<Q>,
-    {
-        Ok(Counter::new(self.caller.clone(), self.id, key.to_bytes()?.into_owned()))
     }
 }
 
@@ -755,7 +706,7 @@ impl<K: Key + ?Sized, V, C: Caller, E: Clone> Map<K, V, C, E> {
     where
         K: BorrowKey<Q>,
     {
-        Ok(Stream { collection: self.collection(key)?, codec: ValueCodec, types: PhantomData })
+        Ok(Stream { collection: self.collection(key)?, codec: Json, types: PhantomData })
     }
 
     fn collection<Q: Key + ?Sized>(&self, key: &Q) -> Result<CollectionRef<C>, Error> {

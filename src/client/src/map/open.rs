@@ -1,7 +1,7 @@
 //! Opens a map with a codec, which a named map records.
 
 use super::{Caller, Map, MapOptions, reply};
-use crate::codec::{Binary, Encoding, Json, Postcard, Utf8};
+use crate::codec::{Encoding, Json};
 use crate::error::Error;
 use futures_util::future::BoxFuture;
 use ringdove_core::ids::MapId;
@@ -85,8 +85,8 @@ impl<K: ?Sized, V, C> OpenMap<K, V, C> {
 impl<K: ?Sized, V, C, E> OpenMap<K, V, C, E> {
     /// Uses another [codec](crate::codec) than [`Json`].
     ///
-    /// Naming a codec also opens an existing map that has recorded no encoding, such as one that the deprecated `map` methods
-    /// have created. The map then records this codec for good, so name the one with which its values were written.
+    /// Naming a codec also opens an existing map that has recorded no encoding, such as one that the methods `map` and `map_with`
+    /// created before version 0.6.0. The map then records this codec for good, so name the one with which its values were written.
     pub fn codec<F: Encoding>(self, codec: F) -> OpenMap<K, V, C, F> {
         let OpenMap { caller, name, options, types, .. } = self;
         OpenMap { caller, name, options, codec, is_explicit: true, types }
@@ -200,23 +200,6 @@ pub async fn open_encoded<C: MapOpener>(
     }
 }
 
-/// Refuses a map for the deprecated `map` methods if it has recorded an encoding that they never write.
-///
-/// # Errors
-/// Returns [`Error::Encoding`] for such a map. Also fails if the cluster is unavailable.
-#[doc(hidden)]
-pub async fn check_postcard(caller: &impl Caller, name: &str) -> Result<(), Error> {
-    match encoding_of(caller, name).await? {
-        Some(it) if ![Postcard.name(), Utf8.name(), Binary.name()].map(str::as_bytes).contains(&&it[..]) => {
-            Err(Error::Encoding(format!(
-                "the map {name:?} stores `{}` and not postcard; use `open`",
-                it.escape_ascii()
-            )))
-        }
-        _ => Ok(()),
-    }
-}
-
 /// The encoding that a map has recorded.
 async fn encoding_of(caller: &impl Caller, name: &str) -> Result<Option<Vec<u8>>, Error> {
     let encodings: Vec<(Reply, Reply)> = match caller.call(MapId(0), &[b"RD.ENCODINGS"]).await {
@@ -235,8 +218,7 @@ fn is_read_only(error: &Error) -> bool {
 }
 
 fn explain(error: Error, name: &str, encoding: &str) -> Error {
-    let remedy: &str =
-        "Name the codec of its values with `codec`; the deprecated `map` methods use `Postcard`";
+    let remedy: &str = "Name the codec of its values with `codec`; the `map` methods of versions before 0.6.0 wrote `Postcard`";
     match error {
         Error::Encoding(cause) => {
             Error::Encoding(format!("the map {name:?} cannot be opened as `{encoding}`: {cause}. {remedy}"))

@@ -209,7 +209,6 @@ pub(super) fn unix_millis(at: SystemTime) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::map::Raw;
 
     fn args(options: SetOptions) -> String {
         let args: Vec<String> =
@@ -231,8 +230,8 @@ mod tests {
     fn the_old_value_tells_whether_the_key_was_written() {
         let old = || Reply::Bulk(b"old".to_vec());
         let check = |options: SetOptions, reply: Reply, written: bool, old: Option<&str>| {
-            let outcome = options.outcome(&crate::map::ValueCodec, reply).unwrap();
-            assert_eq!(outcome, SetOutcome { written, old: old.map(Raw::from) });
+            let outcome = options.outcome(&crate::codec::Binary, reply).unwrap();
+            assert_eq!(outcome, SetOutcome { written, old: old.map(Vec::<u8>::from) });
         };
         check(SetOptions::new(), Reply::Simple("OK".into()), true, None);
         check(SetOptions::new().only_if_absent(), Reply::Null, false, None);

@@ -1,8 +1,7 @@
 //! Conversion of replies. A reply of an unexpected kind is an error, never a panic.
 
 use super::options::TimeToLive;
-use super::value::{Raw, Value, ValueCodec};
-use crate::codec::{Codec, Integer};
+use crate::codec::{Codec, Integer, undecodable};
 use crate::error::Error;
 use ringdove_core::ids::{Epoch, Incarnation, Sequence, Version};
 use ringdove_core::resp::Reply;
@@ -103,14 +102,14 @@ pub(super) fn token(reply: Reply) -> Result<Option<FencingToken>, Error> {
     }))
 }
 
-/// Decodes a value that must exist. A null reply is an error.
-pub(super) fn present<V: Value>(reply: Reply) -> Result<V, Error> {
-    decoded(&ValueCodec, reply)?.ok_or_else(|| unexpected("a value", &Reply::Null))
-}
-
 /// The bytes of a string that must exist.
 pub(super) fn raw(reply: Reply) -> Result<Vec<u8>, Error> {
-    present(reply).map(|Raw(bytes)| bytes)
+    bytes(reply)?.ok_or_else(|| unexpected("a value", &Reply::Null))
+}
+
+/// Like [`raw`], for UTF-8 text.
+pub(super) fn text(reply: Reply) -> Result<String, Error> {
+    String::from_utf8(raw(reply)?).map_err(undecodable)
 }
 
 /// The pairs of a map reply. RESP2 sends them as one flat array.

@@ -1,7 +1,7 @@
 //! Lua scripts and functions, which run atomically on the keys of a map.
 
-use super::{BorrowKey, Caller, FromReply, Key, Map, Text, ValueCodec, reply};
-use crate::codec::Codec;
+use super::{BorrowKey, Caller, FromReply, Key, Map, reply};
+use crate::codec::{Codec, Json};
 use crate::error::Error;
 use ring::digest::{SHA1_FOR_LEGACY_USE_ONLY, digest};
 use ringdove_core::ids::MapId;
@@ -65,7 +65,7 @@ enum Program<'a> {
 /// A [`Client`](crate::Client) retries a call after a failover, and the cluster applies the call only once. A call that
 /// may write and names no key is not retried.
 #[must_use = "the call does nothing until `run` is awaited"]
-pub struct ScriptCall<'a, K: ?Sized, C, E = ValueCodec> {
+pub struct ScriptCall<'a, K: ?Sized, C, E = Json> {
     codec: &'a E,
     caller: &'a C,
     map: MapId,
@@ -246,7 +246,7 @@ impl<C: Caller> Libraries<C> {
     }
 
     async fn load_with(&self, args: &[&[u8]]) -> Result<String, Error> {
-        reply::present(self.caller.call(MapId(0), args).await?).map(|Text(name)| name)
+        reply::text(self.caller.call(MapId(0), args).await?)
     }
 
     /// Deletes a library with all its functions. Returns whether the library existed.

@@ -4,11 +4,12 @@
 mod entry;
 mod group;
 
-pub use entry::{EntryCodec, Fields, StreamEntry, StreamId, StreamValue};
+pub use entry::{EntryCodec, Fields, StreamEntry, StreamId};
 pub use group::{Claimed, Consumer, ConsumerGroup, PendingEntry};
 
 use super::collection::{CollectionRef, handle};
-use super::{Caller, ValueCodec, reply};
+use super::{Caller, reply};
+use crate::codec::Json;
 use crate::error::Error;
 use std::marker::PhantomData;
 use std::ops::{Bound, RangeBounds};
@@ -38,7 +39,7 @@ const BLOCK_MAX: Duration = Duration::from_secs(1);
 /// # Ok(())
 /// # }
 /// ```
-pub struct Stream<V, C, E = ValueCodec> {
+pub struct Stream<V, C, E = Json> {
     pub(super) codec: E,
     pub(super) collection: CollectionRef<C>,
     pub(super) types: PhantomData<fn() -> V>,

@@ -1,10 +1,10 @@
 //! Tests of typed maps against a fake cluster that runs the real commands. They cover what needs its clock, its faults or
 //! its several nodes; `tests/it/typed` covers each call.
-#![allow(deprecated, reason = "the released ways to open a map must keep working")]
 
-use super::{Caller, Coded, Map, MapOptions, Raw, SetOptions, SetOutcome, Text, TimeToLive};
+use super::{Caller, JsonKey, Map, MapOptions, SetOptions, SetOutcome, TimeToLive};
 use crate::client::Client;
 use crate::client::fake_cluster::{FakeCluster, Fault};
+use crate::codec::{Binary, Json, Utf8};
 use crate::error::{Error, WriteOutcome};
 use ringdove_core::ids::MapId;
 use ringdove_core::resp::Reply;
@@ -25,20 +25,33 @@ fn session(visits: u32) -> Session {
     Session { user: "ann".to_owned(), visits }
 }
 
+/// Opens a map without recording its encoding, which is the task of a real cluster's controller.
+async fn named<K: super::Key + ?Sized, V>(
+    client: &Client,
+    name: &str,
+    options: MapOptions,
+) -> Map<K, V, Client> {
+    Map::with_id(client.clone(), client.open_map(name, options.defaults()).await.unwrap(), Json)
+}
+
 async fn sessions(cluster: &FakeCluster) -> Map<str, Session, Client> {
-    cluster.client().await.map("sessions").await.unwrap()
+    named(&cluster.client().await, "sessions", MapOptions::new()).await
+}
+
+async fn bytes(client: &Client) -> Map<[u8], Vec<u8>, Client, Binary> {
+    client.open_unnamed().codec(Binary).await.unwrap()
 }
 
 #[tokio::test]
 async fn the_unnamed_map_is_what_redis_clients_see() {
     let cluster = FakeCluster::new(1);
     let client = cluster.client().await;
-    let texts: Map<String, Text, Client> = client.unnamed();
-    texts.set("user:1", &Text::from("ann")).await.unwrap();
-    assert_eq!(client.bytes().get(&b"user:1"[..]).await, Ok(Some(Raw::from("ann"))));
-    let numbered: Map<u64, Raw, Client> = client.unnamed();
-    numbered.set(&42, &Raw::from("x")).await.unwrap();
-    assert_eq!(texts.get("42").await, Ok(Some(Text::from("x"))));
+    let texts = client.open_unnamed::<String, String>().codec(Utf8).await.unwrap();
+    texts.set("user:1", &"ann".to_owned()).await.unwrap();
+    assert_eq!(bytes(&client).await.get(b"user:1").await, Ok(Some(b"ann".to_vec())));
+    let numbered = client.open_unnamed::<u64, Vec<u8>>().codec(Binary).await.unwrap();
+    numbered.set(&42, &b"x".to_vec()).await.unwrap();
+    assert_eq!(texts.get("42").await, Ok(Some("x".to_owned())));
     assert_eq!(sessions(&cluster).await.contains("user:1").await, Ok(false), "a map of its own");
 }
 
@@ -86,7 +99,7 @@ async fn expiry_is_set_taken_away_and_defaulted() {
     let cluster = FakeCluster::new(1);
     let client = cluster.client().await;
     let options = MapOptions { ttl: Some(10 * SECOND), ..MapOptions::default() };
-    let map: Map<str, u8, Client> = client.map_with("short", options).await.unwrap();
+    let map: Map<str, u8, Client> = named(&client, "short", options).await;
     map.set("a", &1).await.unwrap();
     assert_eq!(map.ttl("a").await, Ok(TimeToLive::For(10 * SECOND)));
     assert_eq!(map.persist("a").await, Ok(true));
@@ -110,7 +123,7 @@ async fn a_swap_whose_reply_was_lost_is_not_mistaken_for_a_conflict() {
 #[tokio::test]
 async fn many_keys_at_once() {
     let cluster = FakeCluster::new(3);
-    let map: Map<u32, u32, Client> = cluster.client().await.map("numbers").await.unwrap();
+    let map: Map<u32, u32, Client> = named(&cluster.client().await, "numbers", MapOptions::new()).await;
     let entries: Vec<(u32, u32)> = (0..1_000).map(|n| (n, n * n)).collect();
     let written = map.set_many(entries.iter().map(|(key, value)| (key, value)), SetOptions::new()).await;
     assert_eq!(written, Ok(1_000));
@@ -141,17 +154,12 @@ async fn many_keys_at_once() {
 async fn counters_are_integers_as_redis_has_them() {
     let cluster = FakeCluster::new(1);
     let client = cluster.client().await;
-    let map: Map<str, Text, Client> = client.unnamed();
-    let counter = map.counter("hits").unwrap();
-    assert_eq!(counter.get().await, Ok(0));
-    assert_eq!(counter.add(5).await, Ok(5));
-    assert_eq!(map.increment("hits", -7).await, Ok(-2));
-    assert_eq!(map.get("hits").await, Ok(Some(Text::from("-2"))));
-    counter.set(9).await.unwrap();
-    assert_eq!(counter.get().await, Ok(9));
-    map.set("name", &Text::from("ann")).await.unwrap();
+    let map = client.open_unnamed::<str, i64>().await.unwrap();
+    assert_eq!((map.increment("hits", 5).await, map.increment("hits", -7).await), (Ok(5), Ok(-2)));
+    assert_eq!(bytes(&client).await.get(b"hits").await, Ok(Some(b"-2".to_vec())));
+    bytes(&client).await.set(b"name", &b"ann".to_vec()).await.unwrap();
     assert!(matches!(map.increment("name", 1).await, Err(Error::Command(_))));
-    assert!(matches!(map.counter("name").unwrap().get().await, Err(Error::Decode(_))));
+    assert!(matches!(map.get("name").await, Err(Error::Decode(_))));
 }
 
 #[tokio::test]
@@ -192,7 +200,7 @@ type Exchange = (&'static str, Result<Reply, Error>);
 
 impl Scripted {
     fn map(exchanges: impl Into<VecDeque<Exchange>>) -> Map<str, (), Scripted> {
-        Map::new(Scripted(Arc::new(Mutex::new(exchanges.into()))), MapId(0))
+        Map::with_id(Scripted(Arc::new(Mutex::new(exchanges.into()))), MapId(0), Json)
     }
 }
 
@@ -239,21 +247,21 @@ async fn a_guard_reports_its_loss_before_an_unrenewed_lease_ends() {
 async fn a_client_may_have_an_endless_deadline() {
     let cluster = FakeCluster::new(1);
     let client = cluster.client_with(cluster.config().deadline(Duration::MAX)).await;
-    assert_eq!(client.bytes().get(&b"a"[..]).await, Ok(None));
+    assert_eq!(bytes(&client).await.get(&b"a"[..]).await, Ok(None));
 }
 
 #[tokio::test]
 async fn what_is_stored_may_be_of_another_type() {
     let cluster = FakeCluster::new(1);
     let client = cluster.client().await;
-    client.bytes().set(&b"a"[..], &Raw(vec![0xff; 3])).await.unwrap();
-    let map: Map<str, Session, Client> = client.unnamed();
+    bytes(&client).await.set(&b"a"[..], &vec![0xff; 3]).await.unwrap();
+    let map: Map<str, Session, Client> = client.open_unnamed().await.unwrap();
     let error = map.get("a").await.unwrap_err();
     assert!(matches!(error, Error::Decode(_)));
     let error = map.set_with("a", &session(1), SetOptions::new().return_old()).await.unwrap_err();
     assert_eq!(error.write_outcome(), WriteOutcome::Done);
-    let coded: Map<Coded<(u8, String)>, u8, Client> = client.map("coded").await.unwrap();
-    coded.set(&Coded((1, "x".to_owned())), &7).await.unwrap();
-    let page = coded.scan().next_page().await.unwrap();
-    assert_eq!(page, Some(vec![Coded((1, "x".to_owned()))]));
+    let pairs: Map<JsonKey<(u8, String)>, u8, Client> = named(&client, "pairs", MapOptions::new()).await;
+    pairs.set(&JsonKey((1, "x".to_owned())), &7).await.unwrap();
+    let page = pairs.scan().next_page().await.unwrap();
+    assert_eq!(page, Some(vec![JsonKey((1, "x".to_owned()))]));
 }

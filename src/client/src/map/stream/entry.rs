@@ -1,8 +1,8 @@
 //! Stream entries, their IDs, and their conversion from replies.
 
-use crate::codec::{Codec, Encoding};
+use crate::codec::{Codec, Encoding, Json};
 use crate::error::Error;
-use crate::map::{Text, Value, ValueCodec, reply};
+use crate::map::reply;
 use ringdove_core::resp::Reply;
 use serde::{Deserialize, Serialize};
 use std::fmt;
@@ -74,8 +74,8 @@ impl<N: Into<Vec<u8>>, V: Into<Vec<u8>>> FromIterator<(N, V)> for Fields {
     }
 }
 
-/// Converts the values of a stream to fields and back. A [`Codec`] stores each value in a single field named `value`, and the
-/// [`ValueCodec`] leaves the conversion to the [`StreamValue`].
+/// Converts the values of a stream to fields and back. A [`Codec`] stores each value in a single field named `value`. The default
+/// codec also accepts [`Fields`], and stores them unchanged.
 pub trait EntryCodec<V>: Clone + Send + Sync {
     #[doc(hidden)]
     fn to_fields(&self, value: &V) -> Result<Fields, Error>;
@@ -89,69 +89,29 @@ impl<V, E: Encoding + Codec<V>> EntryCodec<V> for E {
         Ok(Fields::from_iter([(VALUE_FIELD, self.encode(value)?)]))
     }
 
-    fn to_value(&self, fields: Fields) -> Result<V, Error> {
-        self.decode_owned(value_field(fields)?)
+    fn to_value(&self, Fields(fields): Fields) -> Result<V, Error> {
+        match fields.into_iter().find(|(name, _)| name == VALUE_FIELD.as_bytes()) {
+            Some((_, bytes)) => self.decode_owned(bytes),
+            None => Err(Error::Decode(format!("the stream entry has no field named {VALUE_FIELD:?}"))),
+        }
     }
 }
 
-impl<V: StreamValue> EntryCodec<V> for ValueCodec {
-    fn to_fields(&self, value: &V) -> Result<Fields, Error> {
-        value.to_fields()
-    }
-
-    fn to_value(&self, fields: Fields) -> Result<V, Error> {
-        V::from_fields(fields)
-    }
-}
-
-fn value_field(Fields(fields): Fields) -> Result<Vec<u8>, Error> {
-    match fields.into_iter().find(|(name, _)| name == VALUE_FIELD.as_bytes()) {
-        Some((_, bytes)) => Ok(bytes),
-        None => Err(Error::Decode(format!("the stream entry has no field named {VALUE_FIELD:?}"))),
-    }
-}
-
-/// A type that can be the value of a stream entry in a map with the [`ValueCodec`]. Every [`Value`], and thus every type that serde supports, is stored
-/// in a single field named `value`. [`Fields`] are stored unchanged.
-pub trait StreamValue: Sized {
-    /// Encodes the value as one or more fields.
-    ///
-    /// # Errors
-    /// Returns [`Error::Encode`] if the value can't be encoded.
-    fn to_fields(&self) -> Result<Fields, Error>;
-
-    /// Decodes a value.
-    ///
-    /// # Errors
-    /// Returns [`Error::Decode`] if the fields aren't a value of this type.
-    fn from_fields(fields: Fields) -> Result<Self, Error>;
-}
-
-impl<V: Value> StreamValue for V {
-    fn to_fields(&self) -> Result<Fields, Error> {
-        Ok(Fields::from_iter([(VALUE_FIELD, self.to_bytes()?)]))
-    }
-
-    fn from_fields(fields: Fields) -> Result<V, Error> {
-        V::from_bytes(value_field(fields)?)
-    }
-}
-
-impl StreamValue for Fields {
-    fn to_fields(&self) -> Result<Fields, Error> {
-        if self.0.is_empty() {
+impl EntryCodec<Fields> for Json {
+    fn to_fields(&self, fields: &Fields) -> Result<Fields, Error> {
+        if fields.0.is_empty() {
             return Err(Error::Encode("a stream entry needs at least one field".to_owned()));
         }
-        Ok(self.clone())
+        Ok(fields.clone())
     }
 
-    fn from_fields(fields: Fields) -> Result<Fields, Error> {
+    fn to_value(&self, fields: Fields) -> Result<Fields, Error> {
         Ok(fields)
     }
 }
 
 pub(super) fn id(reply: Reply) -> Result<StreamId, Error> {
-    reply::present::<Text>(reply)?.0.parse()
+    reply::text(reply)?.parse()
 }
 
 fn entry<V>(codec: &impl EntryCodec<V>, reply: Reply) -> Result<StreamEntry<V>, Error> {

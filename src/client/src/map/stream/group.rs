@@ -2,9 +2,10 @@
 
 use super::entry::{self, EntryCodec, StreamEntry, StreamId};
 use super::{block_arg, bytes_of, id_args, integer_arg, range_args};
+use crate::codec::Json;
 use crate::error::Error;
 use crate::map::collection::{CollectionRef, handle};
-use crate::map::{Caller, ValueCodec, reply};
+use crate::map::{Caller, reply};
 use ringdove_core::resp::Reply;
 use std::marker::PhantomData;
 use std::ops::RangeBounds;
@@ -30,7 +31,7 @@ use tokio::time::Instant;
 /// # Ok(())
 /// # }
 /// ```
-pub struct ConsumerGroup<V, C, E = ValueCodec> {
+pub struct ConsumerGroup<V, C, E = Json> {
     pub(super) codec: E,
     pub(super) collection: CollectionRef<C>,
     pub(super) name: String,
@@ -40,7 +41,7 @@ pub struct ConsumerGroup<V, C, E = ValueCodec> {
 handle!(ConsumerGroup<V; E>, name);
 
 /// A handle to one consumer of a [`ConsumerGroup`]. The group creates the consumer when it first reads or claims.
-pub struct Consumer<V, C, E = ValueCodec> {
+pub struct Consumer<V, C, E = Json> {
     pub(super) codec: E,
     collection: CollectionRef<C>,
     group: String,
