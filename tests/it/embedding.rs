@@ -147,7 +147,8 @@ fn a_node_without_tcp_ports_serves_redis_clients_through_another_node() {
 fn make_mistakes() {
     tracing_subscriber::fmt().with_ansi(false).init();
     block_on(async {
-        let config = NodeConfig { eviction: ringdove::config::Eviction::AllKeysLru, ..NodeConfig::default() };
+        let config =
+            NodeConfig { eviction: ringdove::config::EvictionPolicy::AllKeysLru, ..NodeConfig::default() };
         let builder = Node::builder().seed(&free_address().to_string())?.zone("z").config(config);
         let node = builder.ephemeral_ports().partitions(8).max_memory(0).start().await?;
         node.open::<str, ()>("joined").await?;

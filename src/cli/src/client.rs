@@ -31,7 +31,7 @@ impl Connection {
     ///
     /// Fails if the secret or the certificates can't be used.
     pub fn config(&self) -> Result<ClientConfig, Failure> {
-        Ok(ClientConfig::new(self.addresses()).trust(self.trust()?).deadline(self.timeout()).tell_offline())
+        Ok(ClientConfig::new(self.addresses()).trust(self.trust()?).deadline(self.timeout()))
     }
 
     /// Loads the credentials named by the flags, or else by the environment.

@@ -6,7 +6,7 @@ use crate::signals::{self, Signals};
 use crate::{Failure, Outcome, console};
 use ringdove_core::ids::NodeId;
 use ringdove_core::table::Table;
-use ringdove_server::config::{self, Credentials, NodeConfig, RespTls, Settings, SyncMode};
+use ringdove_server::config::{self, Credentials, LineFormat, NodeConfig, RespTls, Settings, SyncMode};
 use ringdove_server::journal::DirectoryError;
 use ringdove_server::node::serve::{self, RunningNode, StartError};
 use ringdove_server::{logging, output, process};
@@ -117,7 +117,7 @@ async fn serve(config: NodeConfig, exit_with_stdin: bool) -> Outcome {
     let mut hangups = signals::hangups()?;
     let orphaned = orphaned(exit_with_stdin);
     let hints = Hints::of(&config);
-    let prints_hints = !exit_with_stdin && !config.log_json;
+    let prints_hints = !exit_with_stdin && config.log_format != LineFormat::Json;
     let manager = ServiceManager::from_environment();
     let drain_timeout = config.drain_timeout;
     let is_ready = Cell::new(false);

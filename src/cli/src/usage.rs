@@ -2,7 +2,7 @@
 
 use clap::error::{ContextKind, ContextValue, ErrorKind};
 use ringdove_core::text::revealed;
-use ringdove_server::config::place_of_secret;
+use ringdove_server::config::{place_of_secret, removed};
 
 /// Lists the subcommands of `program` in groups. Each of `groups` names its first subcommand and its heading.
 pub fn with_groups(program: clap::Command, groups: &[(&str, &str)]) -> clap::Command {
@@ -37,6 +37,9 @@ fn explained(mut error: clap::Error) -> clap::Error {
             return clap::Error::raw(ErrorKind::UnknownArgument, reason);
         }
         let name = argument.trim_start_matches('-').split('=').next().unwrap_or_default();
+        if let Some(reason) = removed(name) {
+            return clap::Error::raw(ErrorKind::UnknownArgument, reason + "\n");
+        }
         if let Some(place) = place_of_secret(name) {
             let reason = format!(
                 "there is no --{name}, because every user of this machine can see command-line \
@@ -61,6 +64,13 @@ mod tests {
     fn refusal(words: &[&str]) -> String {
         let parsed = Cli::try_parse_from([&["ringdove"], words].concat());
         explained(parsed.err().expect("a refusal")).to_string()
+    }
+
+    #[test]
+    fn a_removed_flag_names_its_replacement() {
+        for words in [&["node", "--unbatched-replication", "1"][..], &["node", "--unbatched-replication=1"]] {
+            assert!(refusal(words).contains("was removed in version 0.6.0: leave it out"), "{words:?}");
+        }
     }
 
     #[test]

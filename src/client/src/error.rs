@@ -16,8 +16,7 @@ pub enum Error {
     /// The partition has fewer live replicas than the cluster requires for a write.
     #[error("the partition has fewer live replicas than a write needs")]
     NoReplicas,
-    /// The cluster has no quorum, or the key's partition has no primary. An offline partition also causes this error,
-    /// unless the client [asks for a separate error](crate::ClientConfig::tell_offline).
+    /// The cluster has no quorum, or the key's partition has no primary.
     #[error(
         "the cluster is down: it has no majority, or the key's partition has no primary or is offline (see `ringdove status`)"
     )]
@@ -64,9 +63,7 @@ pub enum Error {
     /// The command ran, but its reply isn't of the expected kind.
     #[error("unexpected reply: {0}")]
     UnexpectedReply(String),
-    /// The key's partition is offline (no live node has all of its data) and is not expected to return. A client only
-    /// returns this error if it [opts in](crate::ClientConfig::tell_offline); otherwise it returns
-    /// [`Error::ClusterDown`].
+    /// The key's partition is offline (no live node has all of its data) and is not expected to return.
     #[error(
         "a partition is offline: no live node has all of its data. If the nodes that had it are gone for good, see \
          `ringdove accept-loss --help`"

@@ -1,6 +1,6 @@
 //! Sets up logging to standard error.
 
-use crate::config::{LogFormat, NodeConfig, log_filter};
+use crate::config::{LineFormat, NodeConfig, log_filter};
 use crate::{json_lines, output, terminal};
 use tracing_subscriber::EnvFilter;
 
@@ -17,15 +17,10 @@ pub fn init(config: &NodeConfig) {
         // Otherwise the subscriber would write its own errors directly to standard error, which may block.
         .log_internal_errors(false);
     // If a subscriber is set already, it belongs to the embedding program.
-    if config.log_json {
-        if lines.json().flatten_event(true).try_init().is_ok() {
-            json_lines::enable();
-        }
-        return;
-    }
     let _already_set = match config.log_format {
-        LogFormat::Text => lines.with_ansi(terminal::shows_colours(&std::io::stderr())).try_init(),
-        LogFormat::Plain => lines.with_ansi(false).without_time().try_init(),
+        LineFormat::Text => lines.with_ansi(terminal::shows_colours(&std::io::stderr())).try_init(),
+        LineFormat::Plain => lines.with_ansi(false).without_time().try_init(),
+        LineFormat::Json => lines.json().flatten_event(true).try_init().map(|()| json_lines::enable()),
     };
 }
 
@@ -34,7 +29,7 @@ pub fn init(config: &NodeConfig) {
 /// warns about every request that a dead peer doesn't answer, and ringdove already logs that once.
 fn directives(filter: &str) -> String {
     let is_detailed = filter.contains(['=', ',']);
-    let filter = log_filter::with_current_targets(&log_filter::translated(filter));
+    let filter = log_filter::translated(filter);
     if is_detailed || matches!(filter.as_str(), "off" | "error") {
         return filter;
     }
@@ -52,10 +47,5 @@ mod tests {
         assert!(EnvFilter::try_new(info).is_ok());
         assert_eq!(directives("info,openraft=debug"), "info,openraft=debug");
         assert_eq!(directives("error"), "error");
-    }
-
-    #[test]
-    fn old_targets_are_translated() {
-        assert!(directives("warning,ringdove::engine=debug").contains("ringdove_engine=debug"));
     }
 }

@@ -9,9 +9,9 @@ use ringdove::config::{
     UnixSocketConfig,
 };
 use ringdove::config::{
-    Bounded, ByteSize, ConfigError, Conflict, Credentials, CredentialsError, Eviction, HostPort, Label,
-    Limits, LineFormat, ListenAddress, LogFilter, LogFormat, Millis, NodeConfig, Origin, PartitionCount,
-    Password, RespTls, Settings, Switch, SyncPolicy,
+    Bounded, ByteSize, ConfigError, Conflict, Credentials, CredentialsError, HostPort, Label, Limits,
+    LineFormat, ListenAddress, LogFilter, Millis, NodeConfig, Origin, PartitionCount, Password, RespTls,
+    Settings, Switch, SyncPolicy,
 };
 use ringdove::embed::{self, LocalCaller, NodeError};
 use ringdove::error::WriteOutcome;
@@ -79,15 +79,14 @@ fn types_can_do_what_they_could() {
 
     is_handle::<NodeConfig>();
     is_handle::<Settings>();
-    has_default::<(NodeConfig, Settings, Limits, Credentials, RespTls, Eviction, LogFormat)>();
+    has_default::<(NodeConfig, Settings, Limits, Credentials, RespTls)>();
     is_handle::<Credentials>();
     is_handle::<Password>();
     is_value::<RespTls>();
     is_small::<Limits>();
     is_value::<Conflict>();
     is_value::<Origin>();
-    is_small::<(ByteSize, Millis, ListenAddress, Bounded<1, 2>, PartitionCount, Switch, Eviction, LogFormat)>(
-    );
+    is_small::<(ByteSize, Millis, ListenAddress, Bounded<1, 2>, PartitionCount, Switch)>();
     is_value::<(HostPort, Label, LogFilter)>();
     is_parsed::<ByteSize>();
     is_parsed::<Millis>();
@@ -95,9 +94,7 @@ fn types_can_do_what_they_could() {
     is_parsed::<Bounded<1, 2>>();
     is_parsed::<PartitionCount>();
     is_parsed::<Switch>();
-    is_parsed::<Eviction>();
     is_parsed::<Survival>();
-    is_parsed::<LogFormat>();
     is_parsed::<HostPort>();
     is_parsed::<Label>();
     is_parsed::<LogFilter>();
@@ -375,18 +372,6 @@ fn single_settings_are_values() {
     assert_eq!("a-1".parse(), Ok(Label("a-1".to_owned())));
     assert_eq!("off".parse(), Ok(Switch(false)));
     assert_eq!("debug".parse(), Ok(LogFilter("debug".to_owned())));
-    for policy in [Eviction::NoEviction, Eviction::AllKeysLru, Eviction::VolatileTtl] {
-        let word: &'static str = policy.as_str();
-        assert_eq!(word.parse(), Ok(policy));
-        match policy {
-            Eviction::NoEviction | Eviction::AllKeysLru | Eviction::VolatileTtl => {}
-        }
-    }
-    match LogFormat::default() {
-        LogFormat::Text | LogFormat::Plain => {}
-    }
-    let policies: [Eviction; 3] = Eviction::ALL;
-    assert_eq!(policies.map(|policy| policy.to_string()), ["noeviction", "allkeys-lru", "volatile-ttl"]);
     for policy in [SyncPolicy::Always, SyncPolicy::EverySecond, SyncPolicy::Never] {
         let word: &'static str = policy.as_str();
         assert_eq!(word.parse(), Ok(policy));
@@ -395,10 +380,7 @@ fn single_settings_are_values() {
         }
     }
     assert_eq!((SyncPolicy::default(), LineFormat::default()), (SyncPolicy::EverySecond, LineFormat::Text));
-    assert_eq!(
-        (LineFormat::from(LogFormat::Plain), "json".parse()),
-        (LineFormat::Plain, Ok(LineFormat::Json))
-    );
+    assert_eq!("json".parse(), Ok(LineFormat::Json));
     match "auto".parse().expect("a rule") {
         Survival::Auto | Survival::Majority | Survival::Takeover => {}
     }
@@ -417,7 +399,6 @@ fn the_single_settings_of_0_2_0_are_values() {
         (EvictionPolicy::VolatileTtl, "volatile-ttl"),
     ];
     let (all, names): (&[EvictionPolicy], String) = (EvictionPolicy::ALL, EvictionPolicy::names());
-    let mut config = NodeConfig::default();
     for (policy, word) in policies {
         assert_eq!((policy.as_str(), &*policy.to_string(), word.parse()), (word, word, Ok(policy)));
         assert!(all.contains(&policy) && names.contains(word));
@@ -426,10 +407,7 @@ fn the_single_settings_of_0_2_0_are_values() {
             ["allkeys", "lfu", "random"].map(|part| word.contains(part))
         );
         assert_eq!(policy.is_lru(), word.contains("lru"));
-        config.set_eviction_policy(policy);
-        assert_eq!(config.eviction_policy(), policy);
     }
-    assert_eq!(EvictionPolicy::from(Eviction::AllKeysLru), EvictionPolicy::AllKeysLru);
     assert_eq!(
         [ServerMode::Cluster, ServerMode::Standalone].map(ServerMode::as_str),
         ["cluster", "standalone"]
@@ -473,13 +451,12 @@ fn configurations_are_written_and_checked() {
         split_transactions: true,
         enable_debug_command: true,
         memory_bytes_max: 1 << 20,
-        eviction: Eviction::AllKeysLru,
+        eviction: EvictionPolicy::AllKeysLru,
         limits: Limits { key_bytes_max: 1, value_bytes_max: 1, clients_max: 1, op_timeout_ms: 100 },
-        unbatched_replication: Some(1),
         drain_timeout: Duration::from_secs(1),
         copy_bytes_per_s: 1,
         log_filter: "info".to_owned(),
-        log_format: LogFormat::Plain,
+        log_format: LineFormat::Plain,
         cluster_name: Some("doves".to_owned()),
         expected_nodes: Some(3u16),
         hold_level: true,
@@ -488,7 +465,6 @@ fn configurations_are_written_and_checked() {
         data_damaged: true,
         sync: SyncPolicy::Always,
         rebuild_after: Duration::from_secs(1),
-        log_json: true,
         advertise_resp: Some(SocketAddr::from(([127, 0, 0, 1], 1))),
         unix_socket: Some(UnixSocketConfig {
             path: PathBuf::from("/run/ringdove.sock"),
@@ -500,7 +476,6 @@ fn configurations_are_written_and_checked() {
         pipeline_bytes_max: Some(64u64 << 20),
         acl_file: None::<AclFile>,
         announce_mode: ServerMode::Cluster,
-        eviction_override: Some(EvictionPolicy::AllKeysLfu),
         threads: ThreadCount::Fixed(1),
         lane_timeout: Duration::from_secs(50),
         local_keyspace: true,
@@ -675,7 +650,6 @@ fn layers_of_settings_are_written_out() {
         resp_tls_cert: path(),
         resp_tls_key: path(),
         max_memory: Some(ByteSize(0)),
-        eviction: Some(Eviction::VolatileTtl),
         max_key_size: Some(ByteSize(1)),
         max_value_size: Some(ByteSize(1)),
         max_clients: Some(Bounded::<1, 1_000_000>(1)),
@@ -683,11 +657,9 @@ fn layers_of_settings_are_written_out() {
         resp_redirect: Some(Switch(true)),
         split_transactions: Some(Switch(true)),
         enable_debug_command: Some(Switch(true)),
-        unbatched_replication: Some(Bounded::<1, 1_000>(1)),
         copy_rate: Some(ByteSize(1)),
         drain_timeout: Some(Millis(1)),
         log: Some(LogFilter("info".to_owned())),
-        log_format: Some(LogFormat::Plain),
         cluster: Some(Label("doves".to_owned())),
         expect_nodes: Some(Bounded::<1, 4_096>(3)),
         // Its type has no public name.
@@ -695,12 +667,10 @@ fn layers_of_settings_are_written_out() {
         data: path(),
         data_moved: Some(Switch(true)),
         data_damaged: Some(Switch(true)),
-        sync: Some(SyncPolicy::Always),
         rebuild_after: Some(Millis(1_000)),
         hold_level: Some(Switch(true)),
         log_lines: Some(LineFormat::Plain),
         standalone: Some(Switch(false)),
-        advertise_resp: address(),
         unix_socket: path(),
         unix_socket_mode: Some(FileMode(0o700)),
         acl_file: path(),

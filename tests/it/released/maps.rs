@@ -192,7 +192,7 @@ fn programs_use_nodes_clients_and_maps() {
             config.expect("trust").deadline(Duration::from_secs(60)).connect_timeout(Duration::from_secs(20));
         let config =
             config.silence_max(Duration::from_secs(20)).in_flight_max(100).in_flight_bytes_max(1 << 20);
-        let config: ClientConfig = config.trust(Trust::from_secret(&secret).expect("trust")).tell_offline();
+        let config: ClientConfig = config.trust(Trust::from_secret(&secret).expect("trust"));
         let config: ClientConfig = config.zone(String::from("elsewhere")).zone("z");
         let client: Result<Client, Error> = Client::connect(config).await;
         use_client(client.expect("a client")).await.expect("all of it works");

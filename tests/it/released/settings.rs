@@ -2,8 +2,8 @@
 
 use clap::{Args, Command, FromArgMatches};
 use ringdove::config::{
-    Credentials, Eviction, EvictionPolicy, FileMode, KeyGroups, LogFormat, NodeConfig, RespTls, ServerMode,
-    Settings, SlowLogThreshold, SyncPolicy, ThreadCount,
+    Credentials, EvictionPolicy, FileMode, KeyGroups, LineFormat, NodeConfig, RespTls, ServerMode, Settings,
+    SlowLogThreshold, SyncPolicy, ThreadCount,
 };
 use ringdove::types::Survival;
 use std::io::Write;
@@ -77,9 +77,9 @@ fn cases(word: &str, users: &str) -> Vec<Case> {
         case(&[("max-memory", "2g")], |c| c.memory_bytes_max == 2_000_000_000),
         case(&[("max-memory", "4194304")], |c| c.memory_bytes_max == 4 << 20),
         case(&[("max-memory", "0")], |c| c.memory_bytes_max == 0),
-        case(&[("eviction", "noeviction")], |c| c.eviction == Eviction::NoEviction),
-        case(&[("eviction", "allkeys-lru")], |c| c.eviction == Eviction::AllKeysLru),
-        case(&[("eviction", "volatile-ttl")], |c| c.eviction == Eviction::VolatileTtl),
+        case(&[("eviction", "noeviction")], |c| c.eviction == EvictionPolicy::NoEviction),
+        case(&[("eviction", "allkeys-lru")], |c| c.eviction == EvictionPolicy::AllKeysLru),
+        case(&[("eviction", "volatile-ttl")], |c| c.eviction == EvictionPolicy::VolatileTtl),
         case(&[("max-key-size", "1kb")], |c| c.limits.key_bytes_max == 1_024),
         case(&[("max-value-size", "1k")], |c| c.limits.value_bytes_max == 1_000),
         case(&[("max-clients", "1000000")], |c| c.limits.clients_max == 1_000_000),
@@ -88,14 +88,13 @@ fn cases(word: &str, users: &str) -> Vec<Case> {
         case(&[("resp-redirect", "true")], |c| c.resp_redirect),
         case(&[("split-transactions", "true")], |c| c.split_transactions),
         case(&[("enable-debug-command", "true")], |c| c.enable_debug_command),
-        case(&[("unbatched-replication", "7")], |c| c.unbatched_replication == Some(7)),
         case(&[("copy-rate", "100mb")], |c| c.copy_bytes_per_s == 100 << 20),
         case(&[("drain-timeout", "2m")], |c| c.drain_timeout == Duration::from_secs(120)),
         case(&[("drain-timeout", "1h")], |c| c.drain_timeout == Duration::from_secs(3_600)),
-        case(&[("log", "info,ringdove::drivers=debug")], |c| c.log_filter == "info,ringdove::drivers=debug"),
-        case(&[("log-format", "text")], |c| c.log_format == LogFormat::Text),
-        case(&[("log-format", "plain")], |c| c.log_format == LogFormat::Plain),
-        case(&[("log-format", "json")], |c| c.log_json),
+        case(&[("log", "info,ringdove_server=debug")], |c| c.log_filter == "info,ringdove_server=debug"),
+        case(&[("log-format", "text")], |c| c.log_format == LineFormat::Text),
+        case(&[("log-format", "plain")], |c| c.log_format == LineFormat::Plain),
+        case(&[("log-format", "json")], |c| c.log_format == LineFormat::Json),
         case(&[("cluster", "doves")], |c| c.cluster_name.as_deref() == Some("doves")),
         case(&[("expect-nodes", "3"), seed], |c| c.expected_nodes == Some(3)),
         case(&[("together", "0")], |c| c.cluster.partitions == 1),
@@ -126,11 +125,11 @@ fn cases(word: &str, users: &str) -> Vec<Case> {
             c.unix_socket.as_ref().is_some_and(|it| it.mode == FileMode(0o660))
         }),
         case(&[("acl-file", users)], |c| c.acl_file.is_some()),
-        case(&[("eviction", "allkeys-lfu")], |c| c.eviction_policy() == EvictionPolicy::AllKeysLfu),
-        case(&[("eviction", "allkeys-random")], |c| c.eviction_policy() == EvictionPolicy::AllKeysRandom),
-        case(&[("eviction", "volatile-lru")], |c| c.eviction_policy() == EvictionPolicy::VolatileLru),
-        case(&[("eviction", "volatile-lfu")], |c| c.eviction_policy() == EvictionPolicy::VolatileLfu),
-        case(&[("eviction", "volatile-random")], |c| c.eviction_policy() == EvictionPolicy::VolatileRandom),
+        case(&[("eviction", "allkeys-lfu")], |c| c.eviction == EvictionPolicy::AllKeysLfu),
+        case(&[("eviction", "allkeys-random")], |c| c.eviction == EvictionPolicy::AllKeysRandom),
+        case(&[("eviction", "volatile-lru")], |c| c.eviction == EvictionPolicy::VolatileLru),
+        case(&[("eviction", "volatile-lfu")], |c| c.eviction == EvictionPolicy::VolatileLfu),
+        case(&[("eviction", "volatile-random")], |c| c.eviction == EvictionPolicy::VolatileRandom),
         case(&[("idle-timeout", "5m")], |c| c.idle_timeout == Duration::from_secs(300)),
         case(&[("tcp-keepalive", "0s")], |c| c.tcp_keepalive.is_zero()),
         case(&[("max-pipeline-size", "128mb")], |c| c.pipeline_bytes_max == Some(128 << 20)),
@@ -181,7 +180,7 @@ fn cases(word: &str, users: &str) -> Vec<Case> {
         }),
         case(&[("slowlog-max-len", "100000")], |c| c.redis_parameters.slowlog_max_len == Some(100_000)),
         case(&[("maxmemory", "512mb")], |c| c.memory_bytes_max == 512 << 20),
-        case(&[("maxmemory-policy", "allkeys-lru")], |c| c.eviction == Eviction::AllKeysLru),
+        case(&[("maxmemory-policy", "allkeys-lru")], |c| c.eviction == EvictionPolicy::AllKeysLru),
         case(&[("timeout", "300")], |c| c.idle_timeout == Duration::from_secs(300)),
         case(&[("tcp-keepalive", "60")], |c| c.tcp_keepalive == Duration::from_secs(60)),
         case(&[("ringdove-redirect", "true")], |c| c.resp_redirect),
@@ -288,7 +287,7 @@ fn what_is_not_set_is_as_it_was() {
     assert_eq!((cluster.partitions, cluster.replicas, cluster.min_copies), (256, 2, 2));
     assert_eq!(
         (cluster.survival, config.weight, config.eviction),
-        (Survival::Auto, 100, Eviction::NoEviction)
+        (Survival::Auto, 100, EvictionPolicy::NoEviction)
     );
     let listeners = [config.resp, config.quic, config.admin].map(|listener| listener.to_string());
     assert_eq!(listeners, ["127.0.0.1:6379", "127.0.0.1:7379", "127.0.0.1:9379"]);
@@ -296,13 +295,13 @@ fn what_is_not_set_is_as_it_was() {
     assert_eq!((limits.key_bytes_max, limits.value_bytes_max), (64 << 10, 64 << 20));
     assert_eq!((limits.clients_max, limits.op_timeout_ms), (10_000, 8_000));
     assert_eq!((config.memory_bytes_max, config.copy_bytes_per_s), (0, 0));
-    assert_eq!((config.drain_timeout, config.log_format), (Duration::from_secs(60), LogFormat::Text));
+    assert_eq!((config.drain_timeout, config.log_format), (Duration::from_secs(60), LineFormat::Text));
     assert_eq!((config.resp_tls, &*config.log_filter), (RespTls::Off, "info"));
     assert!(config.credentials.is_development() && config.require_pass.is_none() && config.seeds.is_empty());
     assert!(!config.resp_redirect && !config.split_transactions && !config.enable_debug_command);
     assert_eq!((config.cluster_name, config.expected_nodes, config.data), (None, None, None));
     assert_eq!((config.sync, config.rebuild_after), (SyncPolicy::EverySecond, Duration::from_secs(60)));
-    assert!(!config.hold_level && !config.data_moved && !config.data_damaged && !config.log_json);
+    assert!(!config.hold_level && !config.data_moved && !config.data_damaged);
     assert_eq!((config.announce_mode, config.threads), (ServerMode::Cluster, ThreadCount::Fixed(1)));
     let times = [config.idle_timeout, config.tcp_keepalive, config.lane_timeout];
     assert_eq!(times, [0, 300, 50].map(Duration::from_secs));

@@ -80,7 +80,7 @@ impl Probe {
         dialled?;
         let config =
             ClientConfig::new([address.to_string()]).trust(self.trust.clone()).deadline(self.timeout);
-        let client: Client = Client::connect(config.tell_offline()).await?;
+        let client: Client = Client::connect(config).await?;
         let view = client.view().await?;
         if view.members().is_empty() {
             return Err(Failure("the node has not joined a cluster yet".to_owned()));

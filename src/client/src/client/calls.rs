@@ -63,8 +63,6 @@ struct Inner {
     nodes: Arc<Nodes>,
     write_numbers: Arc<WriteNumbers>,
     deadline: Duration,
-    /// The error for an offline partition.
-    offline: Error,
     in_flight: Semaphore,
     in_flight_units: Semaphore,
     /// The blocking commands that need no other permits. No call waits for these permits, so no queue displaces a running watch.
@@ -198,7 +196,6 @@ impl Client {
                 nodes: Arc::new(Nodes::new(&config, dialer)),
                 write_numbers: WriteNumbers::new(ClientId(rand::random())),
                 deadline: config.deadline,
-                offline: if config.reports_offline { Error::Offline } else { Error::ClusterDown },
                 in_flight: Semaphore::new(config.in_flight_max),
                 in_flight_units: Semaphore::new(units),
                 blocked: Semaphore::new(BLOCKED_MAX),
@@ -566,7 +563,7 @@ impl Attempts<'_> {
                     // A write that isn't repeatable may span several partitions, and may have run on those that aren't
                     // offline.
                     self.in_doubt = in_doubt_before || !self.repeatable;
-                    self.last = Some(inner.offline.clone());
+                    self.last = Some(Error::Offline);
                     return Next::Done(Err(self.give_up()));
                 }
                 self.after_outcome(outcome, explanation, link.address(), in_doubt_before)

@@ -25,7 +25,6 @@ pub struct ClientConfig {
     pub(super) silence_max: Duration,
     pub(super) in_flight_max: usize,
     pub(super) in_flight_bytes_max: usize,
-    pub(super) reports_offline: bool,
     pub(super) zone: Option<String>,
 }
 
@@ -45,7 +44,6 @@ impl ClientConfig {
             silence_max: Duration::from_secs(3),
             in_flight_max: 1_024,
             in_flight_bytes_max: 64 << 20,
-            reports_offline: false,
             zone: None,
         }
     }
@@ -78,14 +76,6 @@ impl ClientConfig {
     /// takes to replace a dead node.
     pub fn deadline(mut self, deadline: Duration) -> ClientConfig {
         self.deadline = deadline;
-        self
-    }
-
-    /// Makes commands fail with [`Error::Offline`](crate::Error::Offline) if their partition is offline and not
-    /// expected to return. By default they fail with [`Error::ClusterDown`](crate::Error::ClusterDown), for
-    /// compatibility with version 0.1.0. In both cases they fail immediately.
-    pub fn tell_offline(mut self) -> ClientConfig {
-        self.reports_offline = true;
         self
     }
 

@@ -187,8 +187,7 @@ async fn an_offline_partition_is_not_waited_for() {
     let cluster = FakeCluster::new(1);
     let client = cluster.client().await;
     cluster.inject([Fault::Offline]);
-    assert_eq!(run(&client, "GET a").await, Err(Error::ClusterDown));
-    let client = cluster.client_with(cluster.config().tell_offline()).await;
+    assert_eq!(run(&client, "GET a").await, Err(Error::Offline));
     cluster.inject([Fault::Offline, Fault::Offline, Fault::LoseReply, Fault::Offline]);
     assert_eq!(run(&client, "SET a 1").await, Err(Error::Offline));
     assert_eq!(run(&client, "MSET a 1 b 2").await, Err(Error::InDoubt));

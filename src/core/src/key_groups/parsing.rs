@@ -2,9 +2,8 @@
 //!
 //! A cluster can never change its list, so a slip in the text must not turn a word or a whole list into one useless prefix.
 //!
-//! **Invariant:** every text that version 0.4.0 has accepted is still accepted, because the nodes of its clusters start with that text.
-//! Not even a node that forms a cluster may refuse a doubtful text, because a restarted member without a data directory can form a
-//! provisional cluster before it returns to its own.
+//! A doubtful text is not refused, not even by a node that forms a cluster, because a restarted member without a data directory can
+//! form a provisional cluster before it returns to its own.
 
 use super::{JOB_QUEUES, KeyGroups};
 use crate::text::{cleaned, enclosed, items};
@@ -31,7 +30,7 @@ impl FromStr for KeyGroups {
         let list = enclosed(cleaned(text), '(', ')').filter(|it| it.to_ascii_lowercase().contains(DEFAULT));
         let mut words: Vec<&str> = items(list.unwrap_or(text)).flat_map(meant_words).collect();
         match words[..] {
-            [] if !text.contains(['[', ';']) => {
+            [] if !text.contains('[') => {
                 return Err(
                     "the list of key groups is empty; `none` stands for a list without groups".to_owned()
                 );
@@ -40,12 +39,8 @@ impl FromStr for KeyGroups {
             [only] if is_any(only, &["true", "yes", "on"]) => words = vec![DEFAULT],
             _ => {}
         }
-        of_words(&words).or_else(|error| {
-            let earlier: Vec<&str> = cleaned(text).split(',').map(str::trim).collect();
-            let earlier: KeyGroups = of_words(&earlier).map_err(|_| error)?;
-            // Version 0.4.0 has overlooked a star before a semicolon or a bracket.
-            words.iter_mut().for_each(|word| *word = word.trim_end_matches('*'));
-            Ok(of_words(&words).unwrap_or(earlier))
+        of_words(&words).map_err(|reason| {
+            format!("{reason}. `exact{{A,B}}` takes each item between the commas literally")
         })
     }
 }

@@ -38,7 +38,7 @@ fn lists_are_parsed_and_checked() {
     assert_eq!("none".parse(), Ok(KeyGroups::default()));
     assert_eq!("b:, a:,b:".parse::<KeyGroups>().unwrap().to_string(), "a:,b:");
     let many: String = Vec::from_iter((0..=COUNT_MAX).map(|number| number.to_string())).join(",");
-    for text in ["", ",", "bull:*", "default;bull:*", "{a}", &"x".repeat(65), &many] {
+    for text in ["", ",", ";", "bull:*", "default;bull:*", "{a}", &"x".repeat(65), &many] {
         assert!(text.parse::<KeyGroups>().is_err(), "{text}");
     }
     assert!(postcard::from_bytes::<KeyGroups>(b"\x01\x01*").is_err());
@@ -51,7 +51,6 @@ fn lists_are_read_as_they_were_meant() {
         "default;shop:",
         "default shop:,",
         "[default,shop:]",
-        "[default,shop:*]",
         r#"["DEFAULT", "shop:"]"#,
         "defaults,shop:",
         "defualt,shop:",
@@ -101,10 +100,11 @@ fn every_list_has_a_text_that_produces_it() {
 }
 
 #[test]
-fn a_text_that_an_earlier_release_has_accepted_stays_valid() {
+fn a_refusal_names_the_form_for_the_lists_of_version_0_4_0() {
     let full: String = earlier_default_and(31).1.replace("default", "Default");
-    for text in [";", "[*]", "a*;b", "*;a", &full] {
-        assert!(text.parse::<KeyGroups>().is_ok(), "{text}");
+    for text in ["[*]", "a*;b", "*;a", "[default,shop:*]", &full] {
+        assert!(text.parse::<KeyGroups>().unwrap_err().contains("exact{"), "{text}");
+        assert!(format!("exact{{{text}}}").parse::<KeyGroups>().is_ok(), "{text}");
     }
 }
 

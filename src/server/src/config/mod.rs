@@ -13,9 +13,9 @@
 //! - `settings`: the optional settings that one source provides;
 //! - `sources`: the precedence of the sources, and the origin of each value;
 //! - `variables` and `file`: the parsers for the environment and the configuration file;
-//! - `names`: the names of settings, and suggestions for misspelt names;
+//! - `names`: the names of settings, suggestions for misspelt names, and the replacements of removed settings;
 //! - `redis_conf`: the settings that correspond to the directives of Redis;
-//! - `log_filter`: aliases of log levels, and the log targets of earlier versions;
+//! - `log_filter`: aliases of log levels;
 //! - `warnings`: settings that are risky or without effect;
 //! - `changes`: how each setting can be changed in a running cluster.
 
@@ -23,7 +23,6 @@ mod acl_file;
 mod changes;
 mod clients;
 mod credentials;
-mod eviction;
 mod file;
 pub(crate) mod log_filter;
 mod names;
@@ -41,16 +40,16 @@ mod warnings;
 pub use acl_file::AclFile;
 pub use clients::{FileMode, MasterNames, SentinelConfig, UnixSocketConfig};
 pub use credentials::{Credentials, CredentialsError, Password};
-pub use eviction::{Eviction, EvictionPolicy};
 pub use redis_parameters::{EventClasses, RedisParameters, SlowLogThreshold};
 pub use ringdove_core::key_groups::KeyGroups;
+pub use ringdove_store::EvictionPolicy;
 pub use settings::Settings;
 pub use sources::Origin;
 pub use sync::SyncMode;
 pub use threads::ThreadCount;
 pub use values::{
-    Bounded, ByteSize, HostPort, Label, LineFormat, ListenAddress, LogFilter, LogFormat, Millis,
-    PartitionCount, ServerMode, Switch,
+    Bounded, ByteSize, HostPort, Label, LineFormat, ListenAddress, LogFilter, Millis, PartitionCount,
+    ServerMode, Switch,
 };
 
 #[cfg(any(test, feature = "clap"))]
@@ -61,7 +60,7 @@ pub use settings::path;
 #[doc(hidden)]
 pub use self::{
     changes::{Change, change_of},
-    names::{edit_distance, place_of_secret},
+    names::{edit_distance, place_of_secret, removed},
     variables::{client_credentials, ignored_variables},
 };
 
@@ -190,11 +189,8 @@ pub struct NodeConfig {
     /// Memory limit for entries, in bytes. With 0, the node derives its limit from the memory of the machine, unless a setting or
     /// [`NodeBuilder::max_memory`](crate::embed::NodeBuilder::max_memory) has given that 0, which means no limit.
     pub memory_bytes_max: u64,
-    /// The eviction policy for when that memory is full, unless `eviction_override` is set.
-    pub eviction: Eviction,
-    /// An eviction policy that [`Eviction`] can't represent. [`set_eviction_policy`](NodeConfig::set_eviction_policy)
-    /// sets both fields.
-    pub eviction_override: Option<EvictionPolicy>,
+    /// The eviction policy for when that memory is full.
+    pub eviction: EvictionPolicy,
     /// The data directory, from which the node recovers after a restart. With `None`, data is kept in memory only.
     pub data: Option<PathBuf>,
     /// Whether `data` is the default directory of `ringdove node`, which no setting has named.
@@ -218,9 +214,6 @@ pub struct NodeConfig {
     pub failure_timeout: Duration,
     /// The limits on key and value sizes, connections and waiting time.
     pub limits: Limits,
-    /// Has no effect, because records are always replicated in batches. The field remains for compatibility with
-    /// version 0.1.0.
-    pub unbatched_replication: Option<u16>,
     /// How many threads serve clients.
     pub threads: ThreadCount,
     /// How long one command may run before the node stops answering, so that the other members replace it.
@@ -235,10 +228,8 @@ pub struct NodeConfig {
     pub observer_buffer_bytes: Option<u64>,
     /// The log filter, in the syntax of `tracing_subscriber::EnvFilter`.
     pub log_filter: String,
-    /// The format of log lines, unless `log_json` is set.
-    pub log_format: LogFormat,
-    /// Whether each line of output is a JSON object ([`LineFormat::Json`]).
-    pub log_json: bool,
+    /// The format of log lines.
+    pub log_format: LineFormat,
 }
 
 /// The TLS mode of the RESP port.
@@ -331,8 +322,7 @@ impl Default for NodeConfig {
             hold_level: false,
             enable_debug_command: false,
             memory_bytes_max: 0,
-            eviction: Eviction::NoEviction,
-            eviction_override: None,
+            eviction: EvictionPolicy::NoEviction,
             data: None,
             is_data_default: false,
             data_moved: false,
@@ -342,7 +332,6 @@ impl Default for NodeConfig {
             rebuild_after: Duration::from_micros(engine.rebuild_after_us),
             failure_timeout: Duration::from_micros(engine.peers.timeout.us()),
             limits: Limits::default(),
-            unbatched_replication: None,
             threads: ThreadCount::Fixed(1),
             lane_timeout: Duration::from_micros(engine.job_us_max),
             drain_timeout: Duration::from_secs(60),
@@ -350,8 +339,7 @@ impl Default for NodeConfig {
             observer_bytes_per_s: engine.observer_bytes_per_s,
             observer_buffer_bytes: None,
             log_filter: "info".to_owned(),
-            log_format: LogFormat::Text,
-            log_json: false,
+            log_format: LineFormat::Text,
         }
     }
 }
@@ -485,7 +473,9 @@ impl NodeConfig {
             redis_parameters: RedisParameters::of(&given),
             limits: limits(&given)?,
             given_keys: given.keys_set(),
-            advertise_resp: given.advertise_resp.map(|address| address.0),
+            advertise_resp: (given.advertise_resp_host.as_ref())
+                .and_then(|at| at.to_string().parse().ok())
+                .map(|ListenAddress(at)| at),
             advertise_resp_name: given
                 .advertise_resp_host
                 .filter(|at| at.host.parse::<std::net::IpAddr>().is_err()),
@@ -531,8 +521,7 @@ impl NodeConfig {
             hold_level: given.hold_level.is_some_and(|on| on.0),
             enable_debug_command: given.enable_debug_command.is_some_and(|on| on.0),
             memory_bytes_max: given.max_memory.map_or(default.memory_bytes_max, |size| size.0),
-            eviction: given.eviction.unwrap_or(default.eviction),
-            eviction_override: given.eviction_policy.and_then(eviction::override_for),
+            eviction: given.eviction_policy.unwrap_or(default.eviction),
             data: given.data,
             is_data_default: false,
             data_moved: given.data_moved.map_or(default.data_moved, |switch| switch.0),
@@ -541,7 +530,6 @@ impl NodeConfig {
             syncs_only_copies: given.sync_mode.unwrap_or_default() == SyncMode::Auto,
             rebuild_after: given.rebuild_after.map_or(default.rebuild_after, Duration::from),
             failure_timeout: given.failure_timeout.map_or(default.failure_timeout, Duration::from),
-            unbatched_replication: given.unbatched_replication.map(|count| count.0 as u16),
             copy_bytes_per_s: given.copy_rate.map_or(default.copy_bytes_per_s, |size| size.0),
             observer_bytes_per_s: given.observer_rate.map_or(default.observer_bytes_per_s, |size| size.0),
             observer_buffer_bytes: given.observer_buffer.map(|size| size.0),
@@ -549,8 +537,7 @@ impl NodeConfig {
             lane_timeout: given.lane_timeout.map_or(default.lane_timeout, Duration::from),
             drain_timeout: given.drain_timeout.map_or(default.drain_timeout, Duration::from),
             log_filter: given.log.map_or(default.log_filter, |filter| filter.0),
-            log_format: given.log_format.unwrap_or(default.log_format),
-            log_json: given.log_lines == Some(LineFormat::Json),
+            log_format: given.log_lines.unwrap_or(default.log_format),
         })
     }
 
@@ -562,6 +549,18 @@ impl NodeConfig {
     pub fn check(&self) -> Result<(), Conflict> {
         self.check_at_runtime()?;
         self.tiny_memory_limit().map_or(Ok(()), |reason| conflict("max_memory", reason))
+    }
+
+    /// Whether the node derives its memory limit from the memory of its machine. A witness has no entries to limit.
+    pub(crate) fn has_default_memory_limit(&self) -> bool {
+        self.memory_bytes_max == 0 && !self.given_keys.contains(&"max_memory") && !self.is_witness()
+    }
+
+    /// Sets the memory limit in bytes, where 0 means no limit. `None` selects the default limit.
+    pub(crate) fn set_memory_limit(&mut self, bytes: Option<u64>) {
+        self.memory_bytes_max = bytes.unwrap_or(0);
+        self.given_keys.retain(|&key| key != "max_memory");
+        self.given_keys.extend(bytes.map(|_| "max_memory"));
     }
 
     /// Describes a memory limit that is too low to be of use.

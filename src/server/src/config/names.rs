@@ -1,12 +1,30 @@
-//! The names of settings, and suggestions for misspelt ones.
+//! The names of settings, suggestions for misspelt ones, and the replacements of removed ones.
 
 use super::{Settings, change_of, redis_conf};
 use ringdove_core::sort;
+use ringdove_core::text::Quoted;
 
 /// The prefix of the environment variables.
 pub const PREFIX: &str = "RINGDOVE_";
 /// Minimum length of a prefix that counts as an abbreviation of a setting. Shorter prefixes may match by chance.
 const ABBREVIATION_MIN: usize = 5;
+
+/// The beginning of each removed name of a setting or a log target, and what replaces it.
+const REMOVED: [(&str, &str); 2] = [
+    ("unbatched-replication", "leave it out, because records are always replicated in batches"),
+    (
+        "ringdove::",
+        "a log target begins with the name of its crate, such as `ringdove_server`, `ringdove_engine` or `ringdove_client`",
+    ),
+];
+
+/// If `name` is a removed setting or log target, returns an error message that names its replacement.
+#[doc(hidden)]
+pub fn removed(name: &str) -> Option<String> {
+    let usual: String = spelled(&name.to_ascii_lowercase());
+    let (_, replacement) = REMOVED.iter().find(|(start, _)| usual.starts_with(start))?;
+    Some(format!("{} was removed in version 0.6.0: {replacement}", Quoted(name)))
+}
 
 /// Returns the key of the setting that has this name, or that `CONFIG SET` changes under this name. Treats `-` and `_` alike.
 pub fn known(name: &str) -> Option<&'static str> {
@@ -73,6 +91,9 @@ pub fn place_of_secret(name: &str) -> Option<&'static str> {
 
 /// The error message for an unknown name, with a suggestion if a setting has a similar name.
 pub fn unknown(what: &str, name: &str) -> String {
+    if let Some(reason) = removed(&spelled(name)) {
+        return reason;
+    }
     if let Some(place) = place_of_secret(name) {
         return format!("unknown {what} `{}`; {place}", spelled(name));
     }

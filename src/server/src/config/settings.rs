@@ -2,19 +2,18 @@
 //! field is optional, so that the sources can be merged as layers.
 
 use super::clients::{FileMode, MasterNames};
-use super::eviction::{Eviction, EvictionPolicy};
 use super::redis_parameters::{EventClasses, SlowLogThreshold};
 use super::sync::SyncMode;
 use super::threads::ThreadCount;
 use super::values::{
-    Bounded, ByteSize, HostPort, Label, LineFormat, ListenAddress, LogFilter, LogFormat, Millis,
-    PartitionCount, ServerMode, SpreadDatabase, Switch,
+    Bounded, ByteSize, HostPort, Label, LineFormat, ListenAddress, LogFilter, Millis, PartitionCount,
+    ServerMode, SpreadDatabase, Switch,
 };
-use crate::journal::SyncPolicy;
 use ringdove_core::key_groups::KeyGroups;
 use ringdove_core::table::Survival;
 use ringdove_core::text::{cleaned, items};
 use ringdove_session::SLOW_LEN_BOUND;
+use ringdove_store::EvictionPolicy;
 use std::path::PathBuf;
 use std::str::FromStr;
 
@@ -39,18 +38,6 @@ macro_rules! settings {
                 $(#[doc = $doc])*
                 pub $field: Option<$type>,
             )*
-            /// The predecessor of `log_lines`, kept for programs written for version 0.1.0. It is used only if
-            /// `log_lines` is `None`.
-            pub log_format: Option<LogFormat>,
-            /// The predecessor of `eviction_policy`, kept for programs written for version 0.1. It is used only if
-            /// `eviction_policy` is `None`.
-            pub eviction: Option<Eviction>,
-            /// The predecessor of `advertise_resp_host`, kept for programs written for versions before 0.4.0. It is used only if
-            /// `advertise_resp_host` is `None`.
-            pub advertise_resp: Option<ListenAddress>,
-            /// The predecessor of `sync_mode`, kept for programs written for versions before 0.6.0. It is used only if
-            /// `sync_mode` is `None`.
-            pub sync: Option<SyncPolicy>,
         }
 
         // Differs from `Settings` in that each occurrence of a flag may hold a whole list.
@@ -69,7 +56,6 @@ macro_rules! settings {
                 Ok(Settings {
                     $($list: flags.$list.map(|lists| lists.concat()),)*
                     $($field: flags.$field,)*
-                    ..Settings::default()
                 })
             }
 
@@ -88,16 +74,10 @@ macro_rules! settings {
 
             /// Merges two layers. Values from `self` take precedence, and `lower` supplies the rest.
             pub fn or(self, lower: Settings) -> Settings {
-                let (upper, lower) = (self.with_older_fields(), lower.with_older_fields());
-                let merged = Settings {
-                    $($list: upper.$list.or(lower.$list),)*
-                    $($field: upper.$field.or(lower.$field),)*
-                    log_format: None,
-                    eviction: None,
-                    advertise_resp: None,
-                    sync: None,
-                };
-                merged.with_older_fields()
+                Settings {
+                    $($list: self.$list.or(lower.$list),)*
+                    $($field: self.$field.or(lower.$field),)*
+                }
             }
 
             /// Parses `words`, and stores the result in the field for `key`.
@@ -164,29 +144,6 @@ macro_rules! key {
     ($field:ident $key:literal) => {
         $key
     };
-}
-
-impl Settings {
-    /// Makes `log_lines`, `eviction_policy`, `sync_mode` and `advertise_resp_host` agree with their predecessors. An older field becomes `None` if its type
-    /// can't represent the value.
-    fn with_older_fields(mut self) -> Settings {
-        self.eviction_policy = self.eviction_policy.or(self.eviction.map(EvictionPolicy::from));
-        self.eviction = self.eviction_policy.and_then(Eviction::of);
-        self.sync_mode = self.sync_mode.or(self.sync.map(SyncMode::from));
-        self.sync = self.sync_mode.filter(|&mode| mode != SyncMode::Auto).map(SyncMode::policy);
-        let host_of =
-            |ListenAddress(at): ListenAddress| HostPort { host: at.ip().to_string(), port: at.port() };
-        self.advertise_resp_host = self.advertise_resp_host.or(self.advertise_resp.map(host_of));
-        self.advertise_resp =
-            self.advertise_resp_host.as_ref().and_then(|host| host.to_string().parse().ok());
-        self.log_lines = self.log_lines.or(self.log_format.map(LineFormat::from));
-        self.log_format = match self.log_lines {
-            Some(LineFormat::Text) => Some(LogFormat::Text),
-            Some(LineFormat::Plain) => Some(LogFormat::Plain),
-            Some(LineFormat::Json) | None => None,
-        };
-        self
-    }
 }
 
 /// Hides a vector from clap, which would expect one item in each value.
@@ -500,10 +457,6 @@ settings! {
         /// other members take over its partitions [default: 50s]
         #[arg(long, value_name = "TIME", help_heading = "Operation")]
         lane_timeout: Millis,
-        /// Has no effect, because records are always replicated in batches. Accepted so that existing
-        /// configurations keep working
-        #[arg(long, value_name = "N", help_heading = "Operation")]
-        unbatched_replication: Bounded<1, 1_000>,
 
         /// Keep the cluster at its current feature level, so that you can roll back to the previous version. Without
         /// this flag, the level rises 30 seconds after the last member is upgraded, and cannot be lowered. If this node

@@ -100,12 +100,4 @@ mod tests {
             assert_eq!(loaded(Settings { sync_mode: Some(mode), ..Settings::default() }), mode);
         }
     }
-
-    #[test]
-    fn the_upper_layer_decides_whichever_field_it_sets() {
-        let old = || Settings { sync: Some(SyncPolicy::EverySecond), ..Settings::default() };
-        let new = || Settings { sync_mode: Some(SyncMode::Auto), ..Settings::default() };
-        assert_eq!(loaded(old().or(new())), SyncMode::EverySecond);
-        assert_eq!(loaded(new().or(old())), SyncMode::Auto);
-    }
 }

@@ -164,7 +164,6 @@ fn every_setting_can_come_from_every_source() {
         ("slowlog-log-slower-than", "-1"),
         ("slowlog-max-len", "5"),
         ("enable-debug-command", "true"),
-        ("unbatched-replication", "1"),
         ("drain-timeout", "9s"),
         ("threads", "auto"),
         ("lane-timeout", "20s"),
@@ -304,6 +303,21 @@ fn the_file_is_refused_with_line_and_reason() {
     assert!(
         refusal("replicas = 2\nmin-copies = 3").starts_with("FILE, line 2: a write would need 3 replicas")
     );
+}
+
+#[test]
+fn a_removed_setting_names_its_replacement_in_every_source() {
+    for (name, value, replacement) in [
+        ("unbatched-replication", "1", "leave it out"),
+        ("log", "info,ringdove::drivers=debug", "`ringdove_server`"),
+    ] {
+        let variable: String = names::variable_of(&name.replace('-', "_"));
+        for said in [refusal(&format!("{name} = '{value}'")), load(&[], &[(&variable, value)]).unwrap_err()] {
+            assert!(said.contains("was removed") && said.contains(replacement), "{said}");
+        }
+    }
+    assert!(load(&[], &[("RINGDOVE_UNBATCHED_REPLICATION", "")]).is_ok());
+    assert!(load(&["--log", "ringdove=debug,ringdove_server::raft=trace"], &[]).is_ok());
 }
 
 #[test]

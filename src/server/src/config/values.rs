@@ -1,6 +1,7 @@
 //! The value types of individual settings. Each type has one parser, which is shared by flags, environment variables
 //! and the configuration file.
 
+use super::names::removed;
 use crate::journal::SyncPolicy;
 use ringdove_core::text::{Quoted, cleaned};
 pub use ringdove_session::ServerMode;
@@ -328,30 +329,6 @@ impl FromStr for SyncPolicy {
     }
 }
 
-/// The format of log lines.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub enum LogFormat {
-    /// Each line has the time, level, target, message and fields. The output is coloured on a terminal.
-    #[default]
-    Text,
-    /// Like `Text`, but without time and colours, for collectors such as journald that add their own.
-    Plain,
-}
-
-impl FromStr for LogFormat {
-    type Err = String;
-
-    fn from_str(text: &str) -> Result<LogFormat, String> {
-        let text = cleaned(text);
-        let shown = Quoted(text);
-        match text.to_ascii_lowercase().as_str() {
-            "text" => Ok(LogFormat::Text),
-            "plain" => Ok(LogFormat::Plain),
-            _ => Err(format!("{shown} is not one of text, plain")),
-        }
-    }
-}
-
 /// The format of each line of a node's output.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
@@ -365,31 +342,22 @@ pub enum LineFormat {
     Json,
 }
 
-impl From<LogFormat> for LineFormat {
-    fn from(format: LogFormat) -> LineFormat {
-        match format {
-            LogFormat::Text => LineFormat::Text,
-            LogFormat::Plain => LineFormat::Plain,
-        }
-    }
-}
-
 impl FromStr for LineFormat {
     type Err = String;
 
     fn from_str(text: &str) -> Result<LineFormat, String> {
         let text = cleaned(text);
-        match text.parse::<LogFormat>() {
-            Ok(format) => Ok(format.into()),
-            Err(_) if text.eq_ignore_ascii_case("json") => Ok(LineFormat::Json),
-            Err(_) => Err(format!("{} is not one of text, plain, json", Quoted(text))),
+        match text.to_ascii_lowercase().as_str() {
+            "text" => Ok(LineFormat::Text),
+            "plain" => Ok(LineFormat::Plain),
+            "json" => Ok(LineFormat::Json),
+            _ => Err(format!("{} is not one of text, plain, json", Quoted(text))),
         }
     }
 }
 
 /// The log filter: a level (`error`, `warn`, `info`, `debug`, `trace`) or directives such as
-/// `info,ringdove_server=debug`. The `ringdove` program also accepts the targets of version 0.1, such as
-/// `ringdove::drivers`.
+/// `info,ringdove_server=debug`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct LogFilter(pub String);
 
@@ -399,6 +367,9 @@ impl FromStr for LogFilter {
     fn from_str(text: &str) -> Result<LogFilter, String> {
         let text = cleaned(text);
         let shown = Quoted(text);
+        if let Some(reason) = text.split(',').find_map(|directive| removed(directive.trim())) {
+            return Err(reason);
+        }
         match tracing_subscriber::EnvFilter::try_new(text) {
             Ok(_) => Ok(LogFilter(text.to_owned())),
             Err(error) => {
@@ -495,9 +466,9 @@ mod tests {
         assert!("two words".parse::<Label>().is_err());
         assert!("".parse::<Label>().is_err());
         assert_eq!("off".parse(), Ok(Switch(false)));
-        assert_eq!("allkeys-lru".parse(), Ok(crate::config::Eviction::AllKeysLru));
+        assert_eq!("allkeys-lru".parse(), Ok(crate::config::EvictionPolicy::AllKeysLru));
         assert_eq!("takeover".parse(), Ok(Survival::Takeover));
-        assert_eq!("ALLKEYS-LRU".parse(), Ok(crate::config::Eviction::AllKeysLru));
+        assert_eq!("ALLKEYS-LRU".parse(), Ok(crate::config::EvictionPolicy::AllKeysLru));
         assert_eq!("Majority".parse(), Ok(Survival::Majority));
         assert_eq!(["PLAIN", "Json"].map(str::parse), [Ok(LineFormat::Plain), Ok(LineFormat::Json)]);
         assert!("ringdove=loud".parse::<LogFilter>().is_err());

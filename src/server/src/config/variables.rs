@@ -2,7 +2,7 @@
 //!
 //! An empty variable, such as a template's default, counts as unset.
 
-use super::names::{PREFIX, known, misspelt, place_of_secret, unknown, variable_of};
+use super::names::{PREFIX, known, misspelt, place_of_secret, removed, unknown, variable_of};
 use super::{ConfigError, Credentials, Settings};
 use ringdove_core::text::{cleaned, cleaned_path, items};
 use std::ffi::{OsStr, OsString};
@@ -150,7 +150,7 @@ enum Verdict {
     Foreign,
     /// The variable may belong to a container image or a template. It is ignored with a warning.
     Unknown,
-    /// The variable looks like a misspelt setting, and is rejected.
+    /// The variable looks like a misspelt setting or names a removed one, and is rejected.
     Misspelt,
 }
 
@@ -176,7 +176,7 @@ fn judge(name: &str, value: &OsStr) -> Verdict {
     if place_of_secret(&name).is_none() && value.to_str().is_some_and(|value| cleaned(value).is_empty()) {
         return Verdict::Foreign;
     }
-    match place_of_secret(&name).is_some() || misspelt(&name).is_some() {
+    match place_of_secret(&name).is_some() || misspelt(&name).is_some() || removed(&name).is_some() {
         true => Verdict::Misspelt,
         false => Verdict::Unknown,
     }

@@ -62,12 +62,11 @@ impl NodeConfig {
                 "maxmemory: {reason} The node will refuse writes or evict keys until the limit is raised"
             ));
         }
-        if self.eviction_policy() != EvictionPolicy::NoEviction
+        if self.eviction != EvictionPolicy::NoEviction
             && self.memory_bytes_max == 0
             && !self.has_default_memory_limit()
         {
-            warnings
-                .push(format!("--eviction {} has no effect without a memory limit", self.eviction_policy()));
+            warnings.push(format!("--eviction {} has no effect without a memory limit", self.eviction));
         }
         let EventClasses(classes) = self.redis_parameters.notify_keyspace_events;
         if classes != EventClasses::default().0 && !classes.is_on() {

@@ -3,7 +3,7 @@
 
 use crate::config::tuning::{Tuning, integer};
 use crate::config::{
-    Bounded, ByteSize, Change, Conflict, MasterNames, NodeConfig, Password, Switch, change_of,
+    Bounded, ByteSize, Change, Conflict, MasterNames, NodeConfig, Password, Switch, change_of, removed,
 };
 use ringdove_core::sort;
 use ringdove_core::table::REPLICAS_MAX;
@@ -22,7 +22,7 @@ pub fn pinned(config: &NodeConfig) -> BTreeSet<String> {
     // A program that embeds a node sets fields instead of giving settings.
     let fields = [
         ("max_memory", config.memory_bytes_max != default.memory_bytes_max),
-        ("eviction", config.eviction_policy() != default.eviction_policy()),
+        ("eviction", config.eviction != default.eviction),
         ("announce_mode", config.announce_mode != default.announce_mode),
         ("resp_redirect", config.resp_redirect),
         ("local_keyspace", config.local_keyspace),
@@ -90,7 +90,7 @@ fn change_one(
         "maxmemory-policy" => {
             let unknown =
                 |_| invalid(&format!("argument must be one of: {}", ringdove_store::EvictionPolicy::names()));
-            config.set_eviction_policy(value.parse().map_err(unknown)?);
+            config.eviction = value.parse().map_err(unknown)?;
         }
         "requirepass" => config.require_pass = password(value).map_err(invalid)?,
         "announce-mode" => {
@@ -124,6 +124,7 @@ fn change_one(
         | "threads" => {
             return Err(ConfigSetError::Immutable);
         }
+        name if let Some(reason) = removed(name) => return Err(ConfigSetError::Invalid(reason)),
         name => tuning.set(name, value)?,
     }
     Ok(())

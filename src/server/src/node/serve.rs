@@ -399,7 +399,7 @@ fn engine_config(config: &NodeConfig, threads: usize) -> EngineConfig {
         },
         bytes_max: config.memory_bytes_max,
         machine_bytes,
-        eviction: config.eviction_policy(),
+        eviction: config.eviction,
         snapshot_bytes_per_s: config.copy_bytes_per_s,
         observer_bytes_per_s: config.observer_bytes_per_s,
         backlog_bytes_max: match (config.observer_buffer_bytes, expected_bytes_max) {

@@ -432,7 +432,7 @@ impl Host for RespHost<'_> {
             engine.bytes_max = config.memory_bytes_max;
             let machine_bytes = || engine.machine_bytes.or_else(crate::process::memory_max);
             engine.machine_bytes = config.has_default_memory_limit().then(machine_bytes).flatten();
-            engine.eviction = config.eviction_policy();
+            engine.eviction = config.eviction;
             engine.mode = config.announce_mode;
             if let Some(len) = parameters::stream_block_len(parameters) {
                 engine.stream_block_len_max = len;
