@@ -7,9 +7,10 @@ use crate::key_commands::KeyCommand;
 use clap::error::{Error, ErrorKind};
 use clap::{Arg, Command, Subcommand};
 use ringdove_core::text::Quoted;
-use ringdove_server::config::{edit_distance, place_of_secret};
+use ringdove_server::config::place_of_secret;
 use std::ffi::OsString;
 use std::os::unix::ffi::OsStrExt;
+use strsim::osa_distance;
 
 /// Moves the words of `call` behind a `--`, and the flags in front of it. Other subcommands keep their `arguments`, the first of
 /// which is the name of the `program`.
@@ -77,7 +78,7 @@ fn resembles_flag(program: &Command, call: &Command, name: &str) -> bool {
     };
     name == "version"
         || program.get_subcommands().any(|command| has(command, &|long| long == name))
-        || has(call, &|long| long.len().abs_diff(name.len()) <= 1 && edit_distance(long, name) <= 1)
+        || has(call, &|long| long.len().abs_diff(name.len()) <= 1 && osa_distance(long, name) <= 1)
 }
 
 fn refusal(word: &str, reason: &str) -> Error {

@@ -12,6 +12,7 @@ mod selector;
 pub use categories::{Categories, Category};
 pub use selector::{CommandRule, KeyAccess, Permission, Selector, Target};
 
+use data_encoding::HEXLOWER;
 use serde::{Deserialize, Serialize};
 use std::fmt;
 
@@ -33,17 +34,12 @@ pub struct PasswordHash(pub [u8; 32]);
 impl PasswordHash {
     /// Parses 64 hexadecimal digits in lower case.
     pub fn parse(text: &[u8]) -> Option<PasswordHash> {
-        let digit = |byte: u8| char::from(byte).to_digit(16).filter(|_| !byte.is_ascii_uppercase());
-        let mut hash = [0; 32];
-        for (byte, pair) in hash.iter_mut().zip(text.chunks_exact(2)) {
-            *byte = (digit(pair[0])? << 4 | digit(pair[1])?) as u8;
-        }
-        (text.len() == 64).then_some(PasswordHash(hash))
+        HEXLOWER.decode(text).ok()?.try_into().ok().map(PasswordHash)
     }
 
     /// The hash as 64 hexadecimal digits.
     pub fn to_hex(self) -> String {
-        self.0.iter().map(|byte| format!("{byte:02x}")).collect()
+        HEXLOWER.encode(&self.0)
     }
 }
 

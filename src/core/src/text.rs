@@ -1,6 +1,7 @@
 //! Removes the stray characters that editors, env files and shells leave in values, and formats values for error
 //! messages.
 
+use encoding_rs::Encoding;
 use std::borrow::Cow;
 use std::fmt;
 use std::path::{Path, PathBuf};
@@ -92,20 +93,14 @@ pub fn visible_path(path: &Path) -> String {
     revealed(&path.to_string_lossy())
 }
 
-/// The content of a text file as UTF-8 without a byte-order mark. Content that is neither UTF-8 nor marked as UTF-16
-/// stays unchanged.
+/// The content of a file as UTF-8 without its byte-order mark, if it is text in the encoding that such a mark names. Any other content
+/// stays unchanged, because a password may have any bytes.
 pub fn utf8(content: &[u8]) -> Cow<'_, [u8]> {
-    let units = |from_bytes: fn([u8; 2]) -> u16| {
-        let units = content[2..].chunks_exact(2).map(|pair| from_bytes([pair[0], pair[1]]));
-        let text: Result<String, _> = char::decode_utf16(units).collect();
-        text.ok().filter(|_| content.len().is_multiple_of(2)).map(|text| Cow::Owned(text.into_bytes()))
-    };
-    match content {
-        [0xEF, 0xBB, 0xBF, text @ ..] => Cow::Borrowed(text),
-        [0xFF, 0xFE, ..] => units(u16::from_le_bytes).unwrap_or(Cow::Borrowed(content)),
-        [0xFE, 0xFF, ..] => units(u16::from_be_bytes).unwrap_or(Cow::Borrowed(content)),
-        _ => Cow::Borrowed(content),
-    }
+    Encoding::for_bom(content)
+        .and_then(|(encoding, mark)| {
+            encoding.decode_without_bom_handling_and_without_replacement(&content[mark..])
+        })
+        .map_or(Cow::Borrowed(content), |text| Cow::Owned(text.into_owned().into_bytes()))
 }
 
 /// Formats the path of a secret file for a message. A user may have supplied the secret itself instead of a path, so
@@ -167,7 +162,7 @@ mod tests {
         {
             assert_eq!(*utf8(&content), *"dove 🕊".as_bytes());
         }
-        for kept in [&b"\xff\xfeodd"[..], b"\xffraw", b""] {
+        for kept in [&b"\xff\xfeodd"[..], b"\xffraw", b"caf\xe9", b"a\0b\0", b""] {
             assert_eq!(*utf8(kept), *kept);
         }
     }

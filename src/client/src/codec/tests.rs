@@ -164,7 +164,7 @@ proptest! {
     }
 
     #[test]
-    fn postcard_has_the_same_bytes_in_both_of_its_forms(value in plain()) {
+    fn postcard_returns_each_value(value in plain()) {
         prop_assert_eq!(comes_back(Postcard, &value), Ok(true));
     }
 

@@ -40,7 +40,7 @@ impl Script {
     pub fn new(source: impl Into<Arc<str>>) -> Script {
         let source = source.into();
         let hash = digest(&SHA1_FOR_LEGACY_USE_ONLY, source.as_bytes());
-        let hash: String = hash.as_ref().iter().map(|byte| format!("{byte:02x}")).collect();
+        let hash: String = data_encoding::HEXLOWER.encode(hash.as_ref());
         Script { source, hash: hash.into() }
     }
 

@@ -81,18 +81,6 @@ fn meant_words(item: &str) -> Vec<&str> {
 
 /// Whether a word of letters is `default`, apart from its case and one wrong, missing, added or swapped letter.
 fn resembles_default(word: &str) -> bool {
-    let lower: Vec<u8> = word.to_ascii_lowercase().into_bytes();
-    let (mut one, mut other): (&[u8], &[u8]) = (&lower, DEFAULT.as_bytes());
-    while let ([first, rest @ ..], [wanted, others @ ..]) = (one, other)
-        && first == wanted
-    {
-        (one, other) = (rest, others);
-    }
-    while let (Some((last, rest)), Some((wanted, others))) = (one.split_last(), other.split_last())
-        && last == wanted
-    {
-        (one, other) = (rest, others);
-    }
-    let is_swapped: bool = one.len() == 2 && one.iter().rev().eq(other);
-    lower.iter().all(u8::is_ascii_alphabetic) && (is_swapped || one.len().max(other.len()) <= 1)
+    word.bytes().all(|it| it.is_ascii_alphabetic())
+        && strsim::osa_distance(&word.to_ascii_lowercase(), DEFAULT) <= 1
 }

@@ -196,6 +196,21 @@ mod tests {
     }
 
     #[test]
+    fn only_a_byte_order_mark_changes_the_bytes_of_a_password() {
+        let file = tempfile::NamedTempFile::new().unwrap();
+        for (content, password) in [
+            (&b"caf\xe9\x80\xff\n"[..], &b"caf\xe9\x80\xff"[..]),
+            (b"a\0b\0", b"a\0b\0"),
+            (b"\xef\xbb\xbfcaf\xc3\xa9\r\n", b"caf\xc3\xa9"),
+            (b"\xff\xfea\0\xe9\0\r\0\n\0", b"a\xc3\xa9"),
+            (b"\xfe\xff\0a\0\xe9", b"a\xc3\xa9"),
+        ] {
+            std::fs::write(&file, content).unwrap();
+            assert_eq!(Password::read(file.path()).unwrap().expose(), password);
+        }
+    }
+
+    #[test]
     fn the_built_in_secret_is_known_as_such() {
         assert!(Credentials::default().is_development());
         assert!(Credentials::Secret(Secret::development()).is_development());

@@ -60,7 +60,7 @@ pub use settings::path;
 #[doc(hidden)]
 pub use self::{
     changes::{Change, change_of},
-    names::{edit_distance, place_of_secret, removed},
+    names::{place_of_secret, removed},
     variables::{client_credentials, ignored_variables},
 };
 

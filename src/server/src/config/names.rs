@@ -3,6 +3,7 @@
 use super::{Settings, change_of, redis_conf};
 use ringdove_core::sort;
 use ringdove_core::text::Quoted;
+use strsim::osa_distance;
 
 /// The prefix of the environment variables.
 pub const PREFIX: &str = "RINGDOVE_";
@@ -58,8 +59,8 @@ pub fn misspelt(name: &str) -> Option<&'static str> {
         words
     };
     let distance_max = |key: &str| (key.len() / 4).clamp(1, 3);
-    let (edit_distance, key) = Settings::KEYS.iter().map(|key| (edit_distance(&name, key), *key)).min()?;
-    if edit_distance <= distance_max(key).min(distance_max(&name)) {
+    let (distance, key) = Settings::KEYS.iter().map(|key| (osa_distance(&name, key), *key)).min()?;
+    if distance <= distance_max(key).min(distance_max(&name)) {
         return Some(key);
     }
     Settings::KEYS
@@ -77,12 +78,12 @@ pub fn place_of_secret(name: &str) -> Option<&'static str> {
     let has = |words: &[&str]| words.iter().any(|word| name.contains(word));
     if has_key {
         None
-    } else if has(&["pass", "pasw", "pwd"]) || name.ends_with("auth") || edit_distance(&name, "password") <= 1
+    } else if has(&["pass", "pasw", "pwd"]) || name.ends_with("auth") || osa_distance(&name, "password") <= 1
     {
         Some(
             "the password is read from the file that --require-pass-file or RINGDOVE_REQUIRE_PASS_FILE names",
         )
-    } else if has(&["secret", "token", "credential", "psk"]) || edit_distance(&name, "secret") <= 1 {
+    } else if has(&["secret", "token", "credential", "psk"]) || osa_distance(&name, "secret") <= 1 {
         Some("the secret is read from the file that --secret-file names, or from RINGDOVE_SECRET")
     } else {
         None
@@ -97,8 +98,8 @@ pub fn unknown(what: &str, name: &str) -> String {
     if let Some(place) = place_of_secret(name) {
         return format!("unknown {what} `{}`; {place}", spelled(name));
     }
-    let nearest = Settings::KEYS.iter().map(|key| (edit_distance(&spelled(name), &spelled(key)), *key)).min();
-    let nearest = nearest.filter(|(edit_distance, _)| *edit_distance <= 3).map(|(_, key)| key);
+    let nearest = Settings::KEYS.iter().map(|key| (osa_distance(&spelled(name), &spelled(key)), *key)).min();
+    let nearest = nearest.filter(|(distance, _)| *distance <= 3).map(|(_, key)| key);
     let name = spelled(name);
     let misspelt = misspelt(&name);
     if let Some(advice) = redis_conf::advice(&name).filter(|_| misspelt.is_none()) {
@@ -110,39 +111,9 @@ pub fn unknown(what: &str, name: &str) -> String {
     }
 }
 
-/// The edit distance: the least number of letters to insert, delete, replace or swap with the next to turn `a` into
-/// `b` (Damerau and Levenshtein).
-#[doc(hidden)]
-pub fn edit_distance(a: &str, b: &str) -> usize {
-    let (a, b) = (a.as_bytes(), b.as_bytes());
-    let mut rows = vec![(0..=b.len()).collect::<Vec<usize>>()];
-    for i in 1..=a.len() {
-        let mut row = vec![i];
-        for j in 1..=b.len() {
-            let mut least = (rows[i - 1][j - 1] + usize::from(a[i - 1] != b[j - 1]))
-                .min(row[j - 1] + 1)
-                .min(rows[i - 1][j] + 1);
-            if i > 1 && j > 1 && a[i - 1] == b[j - 2] && a[i - 2] == b[j - 1] {
-                least = least.min(rows[i - 2][j - 2] + 1);
-            }
-            row.push(least);
-        }
-        rows.push(row);
-    }
-    rows[a.len()][b.len()]
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn distance() {
-        assert_eq!(edit_distance("max-memory", "max-memory"), 0);
-        assert_eq!(edit_distance("max-memry", "max-memory"), 1);
-        assert_eq!(edit_distance("max-memroy", "max-memory"), 1);
-        assert_eq!(edit_distance("kitten", "sitting"), 3);
-    }
 
     #[test]
     fn typos_are_distinguished_from_other_names() {

@@ -229,6 +229,13 @@ fn every_source_accepts_the_names_and_values_of_config_set() {
 }
 
 #[test]
+fn a_file_takes_fractions_and_the_seconds_of_redis() {
+    let file = file("timeout = 300\ndrain-timeout = '1.5s'");
+    let config: NodeConfig = load(&["--config", file.path().to_str().unwrap()], &[]).unwrap();
+    assert_eq!((config.idle_timeout.as_millis(), config.drain_timeout.as_millis()), (300_000, 1_500));
+}
+
+#[test]
 fn toml_has_its_own_types_too() {
     let file = file(
         "# a node\nseed = ['a:1', 'b:2']\nmax_memory = 1_048_576\nwitness = true\nreplicas = 3 # copies\n",

@@ -73,7 +73,7 @@ impl fmt::Display for ByteSize {
     }
 }
 
-/// A duration in whole milliseconds, parsed from a number and a unit: `250ms`, `5s`, `2m`, `1h`.
+/// A duration in whole milliseconds, in the syntax of [humantime](https://docs.rs/humantime): `250ms`, `1.5s`, `2m`, `1h30m`, `7d`.
 ///
 /// ```
 /// use ringdove_server::config::Millis;
@@ -88,23 +88,14 @@ impl FromStr for Millis {
     fn from_str(text: &str) -> Result<Millis, String> {
         let text = cleaned(text);
         let shown = Quoted(text);
-        let wrong =
-            || format!("{shown} is not a duration: write a number and a unit, such as 250ms, 5s, 2m or 1h");
-        let (number, unit) = split_unit(text);
-        let factor = match unit {
-            "ms" => 1.0,
-            "s" => 1_000.0,
-            "m" | "min" => 60_000.0,
-            "h" => 3_600_000.0,
-            "d" => 86_400_000.0,
-            _ => return Err(wrong()),
-        };
-        if !is_decimal(number) {
-            return Err(wrong());
+        match humantime::parse_duration(text).map(|span| span.as_millis()) {
+            // Longer times are of no use, and calculations with them could overflow.
+            Ok(3_200_000_000_001..) => Err(format!("{shown} is more than a century")),
+            Ok(ms) => Ok(Millis(ms as u64)),
+            Err(_) => Err(format!(
+                "{shown} is not a duration: write a number and a unit, such as 250ms, 5s, 2m or 1h"
+            )),
         }
-        let ms = number.parse::<f64>().map_err(|_| wrong())? * factor;
-        // A limit of a century: longer times are of no use, and calculations with them could overflow.
-        if ms > 3.2e12 { Err(format!("{shown} is more than a century")) } else { Ok(Millis(ms as u64)) }
     }
 }
 
@@ -424,11 +415,22 @@ mod tests {
 
     #[test]
     fn spans_need_a_unit() {
-        assert_eq!("250ms".parse(), Ok(Millis(250)));
-        assert_eq!("1.5s".parse(), Ok(Millis(1_500)));
-        assert_eq!("2m".parse(), Ok(Millis(120_000)));
-        assert_eq!("1h".parse(), Ok(Millis(3_600_000)));
-        for text in ["5", "s", "-1s", "5 weeks", "", "1..5s"] {
+        for (text, ms) in [
+            ("250ms", 250),
+            ("1.5s", 1_500),
+            ("'1.5 s'\r", 1_500),
+            ("1.0005s", 1_000),
+            ("2m", 120_000),
+            ("2min", 120_000),
+            ("1h", 3_600_000),
+            ("1h30m", 5_400_000),
+            ("0.5d", 43_200_000),
+            ("0s", 0),
+        ] {
+            assert_eq!(text.parse(), Ok(Millis(ms)), "{text}");
+        }
+        assert_eq!(["300", "5m"].map(Millis::or_seconds), [Ok(Millis(300_000)), Ok(Millis(300_000))]);
+        for text in ["5", "s", "-1s", "5 parsecs", "", "1..5s"] {
             assert!(text.parse::<Millis>().unwrap_err().contains("is not a duration"), "{text}");
         }
         assert!("99999999999d".parse::<Millis>().is_err());

@@ -157,6 +157,7 @@ mod tests {
         assert!(refusal("maxmemory", "lots").contains("memory value"));
         assert!(refusal("maxmemory-policy", "random").contains("volatile-ttl"));
         assert!(refusal("requirepass", "p\u{fffd}").contains("UTF-8"));
+        assert!(refusal("unbatched-replication", "1").contains("was removed in version 0.6.0: leave it out"));
     }
 
     #[test]

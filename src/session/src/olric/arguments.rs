@@ -96,10 +96,9 @@ impl PutOptions {
 
 /// A lock's token: 32 hexadecimal digits in commands and replies, 16 bytes in the store.
 pub(super) fn token(text: &[u8]) -> Result<Vec<u8>, CommandError> {
-    let digit = |byte: u8| char::from(byte).to_digit(16).map(|digit| digit as u8);
-    let byte = |pair: &[u8]| Some(digit(pair[0])? << 4 | digit(*pair.get(1)?)?);
-    let bytes: Option<Vec<u8>> = text.chunks(2).map(byte).collect();
-    bytes.ok_or_else(|| CommandError::err("a lock's token has 32 hexadecimal digits"))
+    data_encoding::HEXLOWER_PERMISSIVE
+        .decode(text)
+        .map_err(|_| CommandError::err("a lock's token has 32 hexadecimal digits"))
 }
 
 #[cfg(test)]

@@ -308,7 +308,7 @@ impl Work {
 
             (Work::Lock { is_cancelled: true, .. }, _) => reply.error(LOCK_NOT_ACQUIRED),
             (Work::Lock { token, .. }, Reply::Array(_)) => {
-                reply.simple(&token.iter().map(|byte| format!("{byte:02x}")).collect::<String>());
+                reply.simple(&data_encoding::HEXLOWER.encode(&token[..]));
             }
             // It is unknown whether the lock was taken, so try again. That is safe because no other client knows the
             // token: if the first attempt succeeded, the retry gets the same reply.
