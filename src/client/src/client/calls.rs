@@ -9,10 +9,7 @@ use super::routing::Routing;
 use super::write_numbers::{WriteNumber, WriteNumbers, WriteSequence};
 use crate::deadline::deadline_after;
 use crate::error::Error;
-use crate::map::{
-    Caller, Key, Libraries, Map, MapOpener, MapOptions, OpenMap, Raw, Transaction, Value, ValueCodec,
-    WantedEncoding,
-};
+use crate::map::{Caller, Key, Libraries, MapOpener, OpenMap, Transaction, WantedEncoding};
 use crate::pki::{Secret, Trust};
 use crate::quic::ClientDialer;
 use futures_util::future::BoxFuture;
@@ -66,8 +63,6 @@ struct Inner {
     nodes: Arc<Nodes>,
     write_numbers: Arc<WriteNumbers>,
     deadline: Duration,
-    /// The error for an offline partition.
-    offline: Error,
     in_flight: Semaphore,
     in_flight_units: Semaphore,
     /// The blocking commands that need no other permits. No call waits for these permits, so no queue displaces a running watch.
@@ -201,7 +196,6 @@ impl Client {
                 nodes: Arc::new(Nodes::new(&config, dialer)),
                 write_numbers: WriteNumbers::new(ClientId(rand::random())),
                 deadline: config.deadline,
-                offline: if config.reports_offline { Error::Offline } else { Error::ClusterDown },
                 in_flight: Semaphore::new(config.in_flight_max),
                 in_flight_units: Semaphore::new(units),
                 blocked: Semaphore::new(BLOCKED_MAX),
@@ -240,71 +234,6 @@ impl Client {
     /// Like [`open`](Self::open), for the unnamed map, which Redis clients see as database 0. That map records no encoding.
     pub fn open_unnamed<K: Key + ?Sized, V>(&self) -> OpenMap<K, V, Client> {
         OpenMap::new(self.clone(), None)
-    }
-
-    /// Opens a named map. If the map doesn't exist yet, it is created without a default time to live or other limits.
-    ///
-    /// # Errors
-    /// Returns the same errors as [`open_map`](Self::open_map).
-    ///
-    /// # Cancel safety
-    /// If the future is dropped, the map may still be created.
-    #[deprecated(
-        since = "0.4.0",
-        note = "may decode a wrong value; use `open`, with `.codec(Postcard)` for existing data"
-    )]
-    pub async fn map<K: Key + ?Sized, V: Value>(&self, name: &str) -> Result<Map<K, V, Client>, Error> {
-        self.open_for_values(name, MapDefaults::default()).await
-    }
-
-    /// Opens a named map. If the map doesn't exist yet, it is created with `options` as its defaults.
-    ///
-    /// # Errors
-    /// Returns the same errors as [`open_map`](Self::open_map).
-    ///
-    /// # Cancel safety
-    /// If the future is dropped, the map may still be created.
-    #[deprecated(
-        since = "0.4.0",
-        note = "may decode a wrong value; use `open`, with `.codec(Postcard)` for existing data"
-    )]
-    pub async fn map_with<K: Key + ?Sized, V: Value>(
-        &self,
-        name: &str,
-        options: MapOptions,
-    ) -> Result<Map<K, V, Client>, Error> {
-        self.open_for_values(name, options.defaults()).await
-    }
-
-    async fn open_for_values<K: Key + ?Sized, V: Value>(
-        &self,
-        name: &str,
-        defaults: MapDefaults,
-    ) -> Result<Map<K, V, Client>, Error> {
-        let map: MapId = self.open_map(name, defaults).await?;
-        self.check_defaults(map, &MapDefinition { name: name.to_owned(), defaults }).await;
-        if V::IS_POSTCARD {
-            self.inner.maps.use_postcard(self, name, map).await?;
-        }
-        Ok(Map::with_id(self.clone(), map, ValueCodec))
-    }
-
-    /// Returns a typed handle to the unnamed map, which Redis clients see as database 0.
-    #[deprecated(
-        since = "0.4.0",
-        note = "may decode a wrong value; use `open_unnamed`, with `.codec(Postcard)` for existing data"
-    )]
-    pub fn unnamed<K: Key + ?Sized, V: Value>(&self) -> Map<K, V, Client> {
-        Map::with_id(self.clone(), MapId(0), ValueCodec)
-    }
-
-    /// Returns a handle to the unnamed map whose keys and values are raw bytes, exactly as Redis clients see them.
-    #[deprecated(
-        since = "0.4.0",
-        note = "its collections may decode wrong values; use `open_unnamed` with `.codec(Binary)`"
-    )]
-    pub fn bytes(&self) -> Map<[u8], Raw, Client> {
-        Map::with_id(self.clone(), MapId(0), ValueCodec)
     }
 
     /// Returns a handle to the cluster's libraries of Lua functions.
@@ -634,7 +563,7 @@ impl Attempts<'_> {
                     // A write that isn't repeatable may span several partitions, and may have run on those that aren't
                     // offline.
                     self.in_doubt = in_doubt_before || !self.repeatable;
-                    self.last = Some(inner.offline.clone());
+                    self.last = Some(Error::Offline);
                     return Next::Done(Err(self.give_up()));
                 }
                 self.after_outcome(outcome, explanation, link.address(), in_doubt_before)
