@@ -1,7 +1,7 @@
 //! Removes the stray characters that editors, env files and shells leave in values, and formats values for error
 //! messages.
 
-use encoding_rs::Encoding;
+use encoding_rs::{Encoding, UTF_8};
 use std::borrow::Cow;
 use std::fmt;
 use std::path::{Path, PathBuf};
@@ -96,11 +96,13 @@ pub fn visible_path(path: &Path) -> String {
 /// The content of a file as UTF-8 without its byte-order mark, if it is text in the encoding that such a mark names. Any other content
 /// stays unchanged, because a password may have any bytes.
 pub fn utf8(content: &[u8]) -> Cow<'_, [u8]> {
-    Encoding::for_bom(content)
-        .and_then(|(encoding, mark)| {
-            encoding.decode_without_bom_handling_and_without_replacement(&content[mark..])
-        })
-        .map_or(Cow::Borrowed(content), |text| Cow::Owned(text.into_owned().into_bytes()))
+    match Encoding::for_bom(content) {
+        None => Cow::Borrowed(content),
+        Some((encoding, mark)) if encoding == UTF_8 => Cow::Borrowed(&content[mark..]),
+        Some((encoding, mark)) => encoding
+            .decode_without_bom_handling_and_without_replacement(&content[mark..])
+            .map_or(Cow::Borrowed(content), |text| Cow::Owned(text.into_owned().into_bytes())),
+    }
 }
 
 /// Formats the path of a secret file for a message. A user may have supplied the secret itself instead of a path, so

@@ -187,7 +187,7 @@ pub async fn open_encoded<C: MapOpener>(
             Err(Error::NotAuthorised(_)) if let Some(error) = refusal.take() => {
                 return Err(explain(error, name, encoding));
             }
-            Err(error) if !(is_certain && (error.needs_upgrade() || is_read_only(&error))) => {
+            Err(error) if !(is_certain && is_read_only(&error)) => {
                 return Err(explain(error, name, encoding));
             }
             // This request also waits until the map is on disk.
@@ -223,9 +223,6 @@ fn explain(error: Error, name: &str, encoding: &str) -> Error {
         Error::Encoding(cause) => {
             Error::Encoding(format!("the map {name:?} cannot be opened as `{encoding}`: {cause}. {remedy}"))
         }
-        error if error.needs_upgrade() => Error::Encoding(format!(
-            "the map {name:?} cannot record its encoding until all nodes run ringdove 0.4.0 or later. {remedy}"
-        )),
         error => error,
     }
 }

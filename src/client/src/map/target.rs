@@ -8,8 +8,6 @@ use ringdove_core::resp::Reply;
 use std::fmt;
 use std::sync::Arc;
 
-const NEEDS_UPGRADE: &str = "ERR watches and loaders can be used once all nodes run ringdove 0.4.0 or later, and the cluster's level has risen";
-
 /// [`Caller`] as a trait object.
 trait AnyCaller: Send + Sync {
     fn call<'a>(&'a self, map: MapId, args: &'a [&'a [u8]]) -> BoxFuture<'a, Result<Reply, Error>>;
@@ -49,10 +47,7 @@ impl Target {
 
     /// Runs `command key args…`.
     pub async fn call(&self, command: &str, args: &[&[u8]]) -> Result<Reply, Error> {
-        match self.caller.call(self.map, &[&[command.as_bytes(), &self.key], args].concat()).await {
-            Err(error) if error.needs_upgrade() => Err(Error::Command(NEEDS_UPGRADE.to_owned())),
-            result => result,
-        }
+        self.caller.call(self.map, &[&[command.as_bytes(), &self.key], args].concat()).await
     }
 
     /// Runs `command key owner`, after any request for the key that was dropped before.

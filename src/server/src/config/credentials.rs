@@ -202,6 +202,7 @@ mod tests {
             (&b"caf\xe9\x80\xff\n"[..], &b"caf\xe9\x80\xff"[..]),
             (b"a\0b\0", b"a\0b\0"),
             (b"\xef\xbb\xbfcaf\xc3\xa9\r\n", b"caf\xc3\xa9"),
+            (b"\xef\xbb\xbfcaf\xe9", b"caf\xe9"),
             (b"\xff\xfea\0\xe9\0\r\0\n\0", b"a\xc3\xa9"),
             (b"\xfe\xff\0a\0\xe9", b"a\xc3\xa9"),
         ] {

@@ -460,7 +460,8 @@ settings! {
 
         /// Keep the cluster at its current feature level, so that you can roll back to the previous version. Without
         /// this flag, the level rises 30 seconds after the last member is upgraded, and cannot be lowered. If this node
-        /// forms a new cluster with this flag, the cluster starts at the oldest level
+        /// forms a new cluster with this flag, the cluster starts at the level of the previous version. A data directory of an
+        /// older level is refused
         #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true,
               default_missing_value = "true", help_heading = "Operation")]
         hold_level: Switch,

@@ -42,10 +42,6 @@ pub use directory::{Directory, DirectoryError};
 pub use write_queue::WriteQueue;
 pub use writer::Journal;
 
-/// The name under which version 0.1.1 exposed [`DirectoryError`], as part of `StartError::Data`.
-#[doc(hidden)]
-pub type FolderError = DirectoryError;
-
 /// When the journal is synced, that is, flushed from the page cache to the disk.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum SyncPolicy {

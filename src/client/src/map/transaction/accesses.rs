@@ -234,11 +234,7 @@ async fn check_sizes(caller: &impl Caller, (map, key): &Place, sizes: [usize; 2]
     }
     let mut limits: [Reply; 2] = reply::exactly(caller.call(*map, &[b"RD.LIMITS", key]).await?)?;
     if sizes[0] as u64 > reply::unsigned(limits[0].clone())? {
-        match caller.call(*map, &[b"RD.MAXMEMBER", key]).await {
-            // Until the cluster has been upgraded, names have the limit of keys.
-            Err(error) if error.needs_upgrade() => {}
-            limit => limits[0] = limit?,
-        }
+        limits[0] = caller.call(*map, &[b"RD.MAXMEMBER", key]).await?;
     }
     for ((what, bytes), limit) in ["a field or a member", "a value"].into_iter().zip(sizes).zip(limits) {
         let bytes_max: u64 = reply::unsigned(limit)?;
