@@ -3,7 +3,7 @@
 use futures_util::future::join_all;
 use ringdove::{Client, ClientConfig, Node};
 use ringdove_testkit::cluster::{Cluster, Fault, HEAL_DEADLINE};
-use ringdove_testkit::permits::permit;
+use ringdove_testkit::permits::{busy_permits, permit};
 use ringdove_testkit::resp::{Resp, encode, number};
 use ringdove_testkit::tools;
 use ringdove_testkit::wait::eventually;
@@ -93,6 +93,7 @@ fn resp_bytes(resp: &mut Resp, command: &str) -> Vec<u8> {
 
 #[test]
 fn a_job_behind_a_reply_that_nobody_reads_survives_a_stop() {
+    let _permits = busy_permits();
     for has_directories in [false, true] {
         let mut cluster =
             if has_directories { Cluster::with_directories(3, &[], Fault::Kill) } else { Cluster::start(3) };

@@ -142,7 +142,7 @@ fn accept_loss_keeps_the_data_of_running_and_restarted_nodes() {
 
 #[test]
 fn a_node_with_a_damaged_directory_gets_everything_from_the_others() {
-    let mut cluster = Cluster::with_directories(2, &[], Fault::Kill);
+    let mut cluster = Cluster::with_directories(2, &["--survival", "takeover"], Fault::Kill);
     for key in 0..50 {
         let written = cluster.connect(key % 2).words(&format!("SET key{key} {key}{}", "0".repeat(1_000)));
         assert!(written.unwrap().error().is_none());

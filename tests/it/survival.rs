@@ -23,7 +23,10 @@ fn accept_loss(node: &Process, flags: &[&str]) {
 fn survivor_of_pair(command: &str, kills_voter: bool) -> Cluster {
     let mut cluster = Cluster::start(2);
     touch_everything("before", cluster.nodes[0].resp);
-    assert_eq!(cluster.connect(1).words(command).unwrap().error(), None);
+    // A node that has just joined may not have heard from the leader yet.
+    eventually("the command is accepted", HEAL_DEADLINE, || {
+        cluster.connect(1).words(command).unwrap().error().map_or(Ok(()), |error| Err(error.to_owned()))
+    });
     let victim = cluster.leader() ^ usize::from(!kills_voter);
     cluster.nodes.remove(victim).kill();
     cluster

@@ -15,7 +15,7 @@ use crate::operations::OPERATOR_US;
 use crate::raft_log::Committed;
 use crate::random::Random;
 use crate::rogue::Rogue;
-use crate::terms::{Clocks, FaultMode, Terms, draw_key_groups, draw_threads};
+use crate::terms::{FaultMode, Terms, draw_key_groups, draw_threads};
 use crate::workload::{Outcomes, Workload};
 use ringdove_core::ids::{Level, PartitionId};
 use ringdove_core::loss::{AcceptLossError, Loss};

@@ -1,7 +1,7 @@
 //! Tests of changes, eviction and deltas.
 
 use super::*;
-use crate::ids::{Incarnation, Level};
+use crate::ids::Incarnation;
 use crate::script::ScriptFlags;
 use crate::table::{ClusterSettings, Member, Survival, Table, TableChange};
 use CatalogChange::{AddLibraries, DeleteLibrary, FlushScripts, LoadScript, ShareScript};

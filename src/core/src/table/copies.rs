@@ -6,7 +6,7 @@
 //! assignment. A change can't drop a copy by leaving it out.
 
 use super::{Assignment, EligibleReplica, HOLDERS_MAX, Stores, Table, TableChange};
-use crate::ids::{Epoch, Level, NodeId, PartitionId, Sequence, TableVersion};
+use crate::ids::{Epoch, NodeId, PartitionId, Sequence, TableVersion};
 use crate::small_map::SmallMap;
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
@@ -282,7 +282,7 @@ impl Past {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::ids::Incarnation;
+    use crate::ids::{Incarnation, Level};
     use crate::table::{ClusterSettings, Member, MemberStatus, Survival};
 
     const P: PartitionId = PartitionId(0);

@@ -270,10 +270,10 @@ mod tests {
     use crate::ids::Incarnation;
     use crate::table::{ClusterSettings, Survival};
 
-    fn table(level: Level) -> Table {
+    fn table() -> Table {
         let settings =
             ClusterSettings { partitions: 1, replicas: 1, min_copies: 1, survival: Survival::Auto };
-        Table { level, ..Table::new(Incarnation(1), settings) }
+        Table::new(Incarnation(1), settings)
     }
 
     fn create(table: &mut Table, name: &str) -> MapId {
@@ -283,7 +283,7 @@ mod tests {
 
     #[test]
     fn a_destroyed_map_frees_its_slot_for_a_map_with_another_id() {
-        let mut table = table(Level::NEWEST);
+        let mut table = table();
         let ids: Vec<MapId> =
             (0..MAP_COUNT_MAX).map(|number| create(&mut table, &number.to_string())).collect();
         assert!(!table.accepts_map("next"));
@@ -306,7 +306,7 @@ mod tests {
 
     #[test]
     fn a_map_that_is_opened_by_id_can_no_longer_be_destroyed() {
-        let mut table = table(Level::NEWEST);
+        let mut table = table();
         let map = create(&mut table, "m");
         assert_eq!(table.permanent_map_id("m"), None);
         assert!(table.define_map(&MapDefinition { name: "m".to_owned(), defaults: MapDefaults::default() }));

@@ -204,7 +204,7 @@ impl Engine {
                 self.node.controller.sealed(now, from, sealed);
             }
             // Ignore `Sealed` if this node is no longer the leader.
-            Message::Sealed(_) => {}
+            Message::Sealed(_) | Message::Unused => {}
             // `Engine::frame` handles batches and records.
             Message::Batch(_) | Message::Records(_) => {}
         }

@@ -108,6 +108,7 @@ impl Message<'_> {
             | Message::Forward { .. }
             | Message::Cancel { .. }
             | Message::VotersChanging
+            | Message::Unused
             | Message::Silence(..)
             | Message::ReceivingRecords
             | Message::ReceivingBulk

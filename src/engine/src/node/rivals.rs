@@ -287,8 +287,10 @@ impl Node {
     /// Whether this node is blank, and is meant to be in the cluster of its seeds.
     fn may_give_way(&self, table: &Table, has_records: bool) -> bool {
         let mutation = self.cx.view.config.mutation;
-        // Clients remember the ids of named maps, which would mean other maps in another cluster.
-        let is_blank = !has_records && table.maps.is_empty() && !self.catalog.has_stored_entries(table);
+        // Named maps count as data, except in a new lone cluster: a program that embeds a node opens its maps at once, and its handles
+        // open them again in the next cluster.
+        let has_maps: bool = !table.maps.is_empty() && !self.joining.may_be_sought(&self.cx.view);
+        let is_blank = !has_records && !has_maps && !self.catalog.has_stored_entries(table);
         (is_blank || mutation.is(Mutant::GiveWayWithData))
             && !mutation.is(Mutant::KeepEmptyCluster)
             && (self.joining.has_seeds() || self.joining.may_be_sought(&self.cx.view))

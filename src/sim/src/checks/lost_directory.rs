@@ -9,7 +9,7 @@ use super::Finding;
 use super::histories::Histories;
 use crate::cases::Checker;
 use crate::cluster::{Cluster, Step};
-use ringdove_core::ids::{Epoch, Incarnation, Level, NodeId, PartitionId, Sequence, TableVersion, VoterId};
+use ringdove_core::ids::{Epoch, Incarnation, NodeId, PartitionId, Sequence, TableVersion, VoterId};
 use ringdove_core::table::Table;
 use ringdove_engine::partition::{Partition, Role};
 use std::collections::BTreeSet;

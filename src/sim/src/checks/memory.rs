@@ -3,7 +3,7 @@
 use super::Finding;
 use crate::cases::Checker;
 use crate::cluster::Cluster;
-use ringdove_core::ids::{Level, NodeId};
+use ringdove_core::ids::NodeId;
 use ringdove_core::small_map::SmallMap;
 use ringdove_store::EvictionPolicy;
 

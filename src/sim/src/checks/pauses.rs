@@ -7,7 +7,7 @@
 
 use crate::cases::Checker;
 use crate::cluster::{Cluster, OpKind};
-use ringdove_core::ids::{Incarnation, Level, NodeId, PartitionId, VoterId};
+use ringdove_core::ids::{Incarnation, NodeId, PartitionId, VoterId};
 use ringdove_core::small_map::SmallMap;
 use ringdove_core::table::{Assignment, Table, TableChange};
 use ringdove_engine::waiting::WaitReason;

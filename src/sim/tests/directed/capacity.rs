@@ -1,13 +1,13 @@
 //! Tests leaves and further replicas for which the members lack memory.
 
 use crate::memory::{fill, keys};
-use ringdove_core::ids::{Level, NodeId};
+use ringdove_core::ids::NodeId;
 use ringdove_core::resize::Resize;
 use ringdove_core::table::{ClusterSettings, CopyCounts, Survival};
 use ringdove_engine::config::EngineConfig;
 use ringdove_sim::clock::Clock;
 use ringdove_sim::cluster::Cluster;
-use ringdove_sim::testing::{SECOND_US, at_level, call, formed_on, node_spec, resize, seeds, whole};
+use ringdove_sim::testing::{SECOND_US, call, formed_on, node_spec, resize, seeds, whole};
 use ringdove_store::EvictionPolicy;
 
 const LIMIT: u64 = 1 << 20;

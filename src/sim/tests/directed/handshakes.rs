@@ -3,7 +3,7 @@
 use crate::disks::{cluster, empty_cluster};
 use ringdove_commands::command::parse_acl_file;
 use ringdove_core::clients::ConnectionId;
-use ringdove_core::ids::{Level, NodeId};
+use ringdove_core::ids::NodeId;
 use ringdove_core::mutants::Mutation;
 use ringdove_sim::testing::{Fixture, SECOND_US, node_spec};
 

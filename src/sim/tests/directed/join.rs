@@ -1,7 +1,7 @@
 //! Tests nodes that discover each other through their seeds. They must never form more than one cluster.
 
 use crate::mutants::catches;
-use ringdove_core::ids::{Level, NodeId};
+use ringdove_core::ids::NodeId;
 use ringdove_core::loss::Loss;
 use ringdove_core::mutants::{Mutant, Mutation};
 use ringdove_core::table::{ClusterSettings, MemberStatus, Survival};

@@ -2,7 +2,7 @@
 
 use ringdove_core::dedup::RequestTag;
 use ringdove_core::ids::NodeId;
-use ringdove_core::ids::{ClientId, Level, Slot};
+use ringdove_core::ids::{ClientId, Slot};
 use ringdove_core::key_groups::{KeyGroups, remedy};
 use ringdove_core::table::{ClusterSettings, Survival};
 use ringdove_engine::config::EngineConfig;

@@ -1,6 +1,7 @@
 //! Tests clusters that mix two builds. The cluster's *level* (the numbered set of protocol features in use) must rise
 //! only once the last node of the older build is gone.
 
+use crate::disks::empty_cluster;
 use ringdove_core::ids::{Level, NodeId};
 use ringdove_core::mutants::Mutation;
 use ringdove_core::table::{ClusterSettings, Survival};
@@ -9,7 +10,7 @@ use ringdove_engine::node::LevelObstacle;
 use ringdove_sim::clock::Clock;
 use ringdove_sim::cluster::{Cluster, NodeSpec};
 use ringdove_sim::random::Random;
-use ringdove_sim::testing::{SECOND_US, call, empty_cluster, formed_with, node_spec, sample, seeds, whole};
+use ringdove_sim::testing::{SECOND_US, call, formed_with, node_spec, sample, seeds, whole};
 
 const SETTINGS: ClusterSettings =
     ClusterSettings { partitions: 16, replicas: 2, min_copies: 2, survival: Survival::Auto };

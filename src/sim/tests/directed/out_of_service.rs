@@ -1,16 +1,14 @@
 //! What the clients of a retired cluster and of an incomplete standby experience.
 
 use ringdove_core::clients::ConnectionId;
-use ringdove_core::ids::{Incarnation, Level, MapId, NodeId};
+use ringdove_core::ids::{Incarnation, MapId, NodeId};
 use ringdove_core::observer::{Change, HOME, Request};
 use ringdove_core::role::{ClusterRole, ImportId, OutOfService, RoleChange};
 use ringdove_core::table::{ClusterSettings, Survival};
 use ringdove_session::{Call, Calls};
 use ringdove_sim::cluster::Cluster;
 use ringdove_sim::import::Import;
-use ringdove_sim::testing::{
-    Fixture, SECOND_US, arrived, at_level, call, formed, formed_with, seeds, submit_through, whole,
-};
+use ringdove_sim::testing::{Fixture, SECOND_US, arrived, call, formed, seeds, submit_through};
 
 const SETTINGS: ClusterSettings =
     ClusterSettings { partitions: 8, replicas: 2, min_copies: 2, survival: Survival::Auto };

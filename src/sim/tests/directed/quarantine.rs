@@ -1,7 +1,7 @@
 //! Members whose links lose packets or are broken: the reports, the quarantine, and whether a node is safe to stop.
 
 use crate::mutants::catches;
-use ringdove_core::ids::{Level, NodeId};
+use ringdove_core::ids::NodeId;
 use ringdove_core::mutants::{Mutant, Mutation};
 use ringdove_core::table::{ClusterSettings, Survival};
 use ringdove_engine::config::EngineConfig;

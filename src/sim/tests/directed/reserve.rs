@@ -2,7 +2,7 @@
 
 use crate::memory::{fills, settle};
 use crate::mutants::catches;
-use ringdove_core::ids::{Level, NodeId};
+use ringdove_core::ids::NodeId;
 use ringdove_core::mutants::Mutant;
 use ringdove_core::table::{ClusterSettings, Survival};
 use ringdove_engine::config::EngineConfig;

@@ -3,7 +3,7 @@
 
 use crate::disks::{audit, cluster, write};
 use crate::mutants::catches;
-use ringdove_core::ids::{Level, NodeId};
+use ringdove_core::ids::NodeId;
 use ringdove_core::loss::{AcceptLossError, Loss};
 use ringdove_core::mutants::{Mutant, Mutation};
 use ringdove_core::table::{ClusterSettings, Survival};

@@ -2,7 +2,7 @@
 //! the cluster. A voter with an outdated directory must not count toward that majority.
 
 use crate::disks::{audit, cluster, empty_cluster, missing, write};
-use ringdove_core::ids::{Level, NodeId, VoterId};
+use ringdove_core::ids::{NodeId, VoterId};
 use ringdove_core::mutants::Mutation;
 use ringdove_core::table::Survival;
 use ringdove_sim::cluster::{Cluster, NodeSpec};

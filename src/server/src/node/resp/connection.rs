@@ -123,11 +123,14 @@ impl RespThread {
             self.yield_and_resume(&client).await;
         }
         self.cancel_waiting(&client);
-        self.await_held_messages(&client).await;
+        // Unpublished messages wait for the writes that precede them.
+        let until: Instant = client.ends_at.get().unwrap_or_else(|| Instant::now() + CLOSE_TIMEOUT);
+        self.pass_replies(&client, until, Connection::stop_with_held_messages).await;
         if client.connection.borrow().is_waiting() {
             self.with_host(number, |host| client.connection.borrow_mut().publish_held(host));
         }
-        self.await_pop(&client).await;
+        // A cancelled pop may have taken elements.
+        self.pass_replies(&client, Instant::now() + POP_AWAITED_MAX, Connection::stop_with_pop).await;
         drop(registration);
         self.telemetry.release(&mut client.held.borrow_mut(), 0);
         if client.sink.messages.has_overflowed() {
@@ -320,25 +323,14 @@ impl RespThread {
         }
     }
 
-    /// Waits for the outcome of the cancelled pop of a connection that has ended, because that pop may have taken elements.
-    async fn await_pop(&self, client: &Client) {
-        let until: Instant = Instant::now() + POP_AWAITED_MAX;
-        while client.connection.borrow_mut().stop_with_pop() {
-            if client.sink.replies.is_empty()
-                && tokio::time::timeout_at(until, client.sink.wake.notified()).await.is_err()
-            {
-                return;
+    /// Passes replies to a connection that has ended, for as long as it `awaits` them, and at most until `until`.
+    async fn pass_replies(&self, client: &Client, until: Instant, awaits: fn(&mut Connection) -> bool) {
+        while awaits(&mut client.connection.borrow_mut()) && Instant::now() < until {
+            if client.sink.replies.is_empty() {
+                let _too_late = tokio::time::timeout_at(until, client.sink.wake.notified()).await;
             }
-            self.advance(client);
-        }
-    }
-
-    /// Waits for the writes that precede the unpublished messages of a connection that has ended.
-    async fn await_held_messages(&self, client: &Client) {
-        let until: Instant = client.ends_at.get().unwrap_or_else(|| Instant::now() + CLOSE_TIMEOUT);
-        while client.connection.borrow_mut().stop_with_held_messages()
-            && tokio::time::timeout_at(until, client.sink.wake.notified()).await.is_ok()
-        {
+            // That wait may end at once in every round, as it does for a connection whose user has been deleted.
+            tokio::task::yield_now().await;
             self.advance(client);
         }
     }

@@ -11,7 +11,7 @@ use openraft::StorageError;
 use openraft::testing::log::{StoreBuilder, Suite};
 use redb::{Database, ReadableDatabase, ReadableTable, TableDefinition};
 use ringdove_core::catalog::{CatalogChange, CatalogRequest, Script};
-use ringdove_core::ids::{Incarnation, Level, NodeId, VoterId};
+use ringdove_core::ids::{Incarnation, NodeId, VoterId};
 use ringdove_core::script::ScriptHash;
 use ringdove_core::table::TableChange;
 use std::path::Path;
