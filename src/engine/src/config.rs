@@ -210,8 +210,8 @@ pub struct PeerConfig {
     pub small_cluster_max: usize,
     /// A node with this many links is in a *crowd*, and limits its background work.
     pub crowd_links: usize,
-    /// The newest level (protocol feature version) that this node supports. Only the simulator sets it, to run an
-    /// earlier build.
+    /// The newest level (protocol feature version) that this node supports. Only the simulator sets it, to run the
+    /// previous release.
     pub level_max: Level,
 }
 

@@ -122,7 +122,7 @@ pub struct Cluster {
     pub has_slow_syncs: bool,
     /// Whether processes that start from now on prevent the cluster from raising its level.
     pub holds_level: bool,
-    /// The random number generator that decides which new processes behave like version 0.1.0. Once the cluster has
+    /// The random number generator that decides which new processes behave like the previous release. Once the cluster has
     /// upgraded its protocol, no further process does. `None` if all processes run the current version.
     pub earlier_builds: Option<Random>,
     /// Whether clients enter the lanes of processes that start from now on directly, as the threads of a server do.
@@ -317,8 +317,8 @@ impl Cluster {
         };
         let mut config = self.config;
         config.peers.level_max = self.level_to_start();
-        // A node id is random. Earlier builds have no such setting.
-        if !self.timeouts.is_empty() && config.peers.level_max >= Level::FAILURE_TIMEOUTS {
+        // A node id is random.
+        if !self.timeouts.is_empty() {
             config.peers.timeout = self.timeouts[(node.0 >> 1) as usize % self.timeouts.len()];
         }
         config.holds_level = self.holds_level;
@@ -363,9 +363,9 @@ impl Cluster {
 
     /// The newest level that the next process supports.
     fn level_to_start(&mut self) -> Level {
-        let is_first = self.level() == Level::FIRST;
+        let is_previous = self.level() == Level::OLDEST;
         let is_earlier = self.earlier_builds.as_mut().is_some_and(|random| random.per_million(400_000));
-        if is_first && is_earlier { Level::FIRST } else { self.level_max }
+        if is_previous && is_earlier { Level::OLDEST } else { self.level_max }
     }
 
     /// The failure timeout of a process.
@@ -376,7 +376,7 @@ impl Cluster {
     /// The highest level that is known to a live node.
     pub fn level(&self) -> Level {
         let levels = self.live().into_iter().map(|node| self.engine(node).table().level);
-        levels.max().unwrap_or(Level::FIRST)
+        levels.max().unwrap_or(Level::OLDEST)
     }
 
     /// The nodes whose build can no longer join the cluster, because the cluster raised its level before they joined.
@@ -651,10 +651,6 @@ impl Cluster {
             }
             Output::Wake(connection) => self.woken.push((node, connection)),
             Output::Query(query) if query.question == Question::SyncJournal => self.sync_for(node, &query),
-            // The simulated network has no requests of the mesh, so the earlier build seems not to answer.
-            Output::AskEarlierBuild(to, query) => {
-                self.input(node, |engine, now| engine.query_answered(now, to, &query, None));
-            }
             Output::Found(id, finding) => drop(self.findings.insert(id, *finding)),
             Output::Query(query) => self.queries.push((node, query)),
             Output::Send(to, class, frame) => self.send(node, to, class, frame),
@@ -683,9 +679,11 @@ impl Cluster {
             Output::Form(table) => self.form_log(node, *table),
             Output::JoinLog(voter, incarnation) => self.join_log(node, voter, incarnation),
             Output::Left => self.left(node),
-            Output::Removed | Output::Twin(_) | Output::Stale | Output::UnwantedDirectory(_) => {
-                self.crash(node)
-            }
+            Output::Removed
+            | Output::Twin(_)
+            | Output::Stale
+            | Output::UnwantedDirectory(_)
+            | Output::OlderCluster(_) => self.crash(node),
             Output::TableChanged => {
                 for peer in self.network.neighbours(node) {
                     if !self.are_of_one_level(node, peer) {

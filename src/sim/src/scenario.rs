@@ -15,7 +15,7 @@ use crate::operations::OPERATOR_US;
 use crate::raft_log::Committed;
 use crate::random::Random;
 use crate::rogue::Rogue;
-use crate::terms::{Clocks, FaultMode, Terms, draw_key_groups, draw_threads};
+use crate::terms::{FaultMode, Terms, draw_key_groups, draw_threads};
 use crate::workload::{Outcomes, Workload};
 use ringdove_core::ids::{Level, PartitionId};
 use ringdove_core::loss::{AcceptLossError, Loss};
@@ -147,8 +147,6 @@ const LOCKED_US: u64 = 10 * SECOND_US;
 /// The most losses of a directory that a run checks, and the chance of a check after a change of the partition table.
 const LOSSES_CHECKED_MAX: u64 = 4;
 const LOSS_CHECKS_PER_MILLION: u32 = 150_000;
-/// The newest level of the latest release, from which some runs upgrade.
-const RELEASED_LEVEL: Level = Level(7);
 /// How long the clients keep running after the faults stop.
 const CALM_US: u64 = 10 * SECOND_US;
 
@@ -189,7 +187,7 @@ impl Scenario {
         self.seed.is_multiple_of(3)
     }
 
-    /// Whether a standby follows the cluster, provided that the cluster's level allows it.
+    /// Whether a standby follows the cluster.
     pub fn has_import(&self) -> bool {
         matches!(self.seed % 8, 4 | 7)
     }
@@ -235,10 +233,9 @@ impl Run {
         let shares_lanes: bool = draw_threads(scenario.seed, &mut terms.engine);
         let mut moves = Random::new(scenario.seed ^ 0xDE_F4);
         terms.engine.move_period_us = moves.per_million(250_000).then(|| moves.between(200_000, 3_000_000));
-        // A separate generator keeps the run's other random choices unchanged. Runs with wrong clocks do not use the
-        // earlier build, because that build expires keys by its machine's own clock.
+        // A separate generator keeps the run's other random choices unchanged.
         let mut builds = Random::new(scenario.seed ^ 0xB0_1D);
-        let is_mixed = builds.per_million(250_000) && terms.clocks == Clocks::Right;
+        let is_mixed = builds.per_million(250_000);
         // Another separate generator decides whether nodes have data directories, with which they return after a kill.
         let mut disks = Random::new(scenario.seed ^ 0xD1_5C);
         // `Pair` runs have no disks: a node that continued alone and is then killed cannot report which writes are
@@ -267,22 +264,16 @@ impl Run {
         if has_outages && pace.per_million(500_000) {
             terms.engine.snapshot_bytes_per_s = pace.between(500, 5_000);
         }
-        if has_disks && pace.per_million(100_000) {
-            terms.engine.peers.level_max = Level::DURABLE;
-        }
         // In some runs, the latest release forms the cluster, and every later process runs this build. A separate
         // generator keeps the run's other random choices unchanged.
-        let level_max: Level = terms.engine.peers.level_max;
-        let is_upgraded: bool = Random::new(scenario.seed ^ 0x0C_6A_DE).per_million(150_000)
-            && !is_mixed
-            && level_max > RELEASED_LEVEL;
+        let is_upgraded: bool = Random::new(scenario.seed ^ 0x0C_6A_DE).per_million(150_000) && !is_mixed;
         // Most of the usual delay passes before an absent member is marked as down and gets its stand-ins.
         if has_outages && pace.per_million(500_000) {
             terms.engine.rebuild_after_us = 12 * SECOND_US;
         }
         terms.draw_topology(&mut Random::new(scenario.seed ^ 0x20_4E));
         let mut limits = Random::new(scenario.seed ^ 0x0B_5E_12);
-        let has_import: bool = scenario.has_import() && terms.engine.peers.level_max >= Level::OBSERVERS;
+        let has_import: bool = scenario.has_import();
         if has_import && limits.per_million(400_000) {
             terms.engine.backlog_bytes_max = limits.between(10_000, 200_000) as usize;
             terms.engine.observer_bytes_per_s = limits.between(200_000, 2_000_000);
@@ -310,11 +301,11 @@ impl Run {
         let begin_us = cluster.now().mono_us + FORMING_US;
         let nodes = terms.nodes;
         let mut faults = Faults::new(terms.clone(), begin_us + scenario.fault_s * SECOND_US);
-        cluster.level_max = if is_upgraded { RELEASED_LEVEL } else { level_max };
+        cluster.level_max = if is_upgraded { Level::OLDEST } else { Level::NEWEST };
         for _ in 0..nodes {
             faults.start(&mut cluster);
         }
-        cluster.level_max = level_max;
+        cluster.level_max = Level::NEWEST;
         let import: Option<RandomImport> =
             has_import.then(|| RandomImport::new(scenario.seed, &terms, &cluster));
         cluster.log_config = terms.log;
@@ -431,8 +422,7 @@ impl Run {
 
     /// Carries out a planned switch, which compares the standby with the cluster.
     fn switch_to_standby(&mut self) -> Result<(), Violation> {
-        // Nodes of an earlier build may keep the cluster at their level.
-        while let Some(run) = self.import.as_mut().filter(|_| self.cluster.level() >= Level::OBSERVERS)
+        while let Some(run) = self.import.as_mut()
             && !run.switch(&self.cluster)?
         {
             self.drive(SECOND_US / 2)?;

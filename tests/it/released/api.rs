@@ -2,7 +2,6 @@
 //! neighbouring files use the others. It is written like programs that rely on the items: names, arguments and
 //! results are those of the releases, enums are matched in full, and structs without a default are written out. If
 //! something no longer compiles here, it breaks such programs.
-#![allow(deprecated, reason = "released items must keep working")]
 
 use bytes::Bytes;
 use ringdove::config::{
@@ -10,26 +9,23 @@ use ringdove::config::{
     UnixSocketConfig,
 };
 use ringdove::config::{
-    Bounded, ByteSize, ConfigError, Conflict, Credentials, CredentialsError, Eviction, HostPort, Label,
-    Limits, LineFormat, ListenAddress, LogFilter, LogFormat, Millis, NodeConfig, Origin, PartitionCount,
-    Password, RespTls, Settings, Switch, SyncPolicy,
+    Bounded, ByteSize, ConfigError, Conflict, Credentials, CredentialsError, HostPort, Label, Limits,
+    LineFormat, ListenAddress, LogFilter, Millis, NodeConfig, Origin, PartitionCount, Password, RespTls,
+    Settings, Switch, SyncPolicy,
 };
-use ringdove::drivers::node::serve::{Addresses, StartError};
-use ringdove::drivers::pki::files::{self, FilesError};
-use ringdove::drivers::pki::{Role, Secret, SecretError, TlsError, Trust};
 use ringdove::embed::{self, LocalCaller, NodeError};
-use ringdove::engine::client_wire::ClusterView;
-use ringdove::engine::ids::{
-    Epoch, Incarnation, MapId, NodeId, PartitionId, Sequence, Slot, TableVersion, Version,
-};
-use ringdove::engine::resp::{Reply, ReplyError, ReplyLimits};
-use ringdove::engine::table::{ClusterSettings, MapDefaults, Survival};
 use ringdove::error::WriteOutcome;
 use ringdove::map::{
-    Coded, Counter, FencingToken, Inserted, Key, List, Lock, MapOptions, Raw, Scan, Set, SetOptions,
-    SetOutcome, SortedSet, Text, TimeToLive, Value, Versioned,
+    FencingToken, Inserted, Key, List, Lock, MapOptions, Raw, Scan, Set, SetOptions, SetOutcome, SortedSet,
+    TimeToLive, Versioned,
+};
+use ringdove::types::{
+    Addresses, ClusterSettings, ClusterView, Epoch, Incarnation, MapDefaults, MapId, NodeId, PartitionId,
+    Reply, ReplyError, ReplyLimits, Role, Secret, SecretError, Sequence, Slot, StartError, Survival,
+    TableVersion, TlsError, Trust, Version,
 };
 use ringdove::{Caller, Client, ClientConfig, Error, Event, Map, Message, Node, NodeBuilder, Subscription};
+use ringdove_client::pki::files::{self, FilesError};
 use std::borrow::Cow;
 use std::ffi::OsString;
 use std::fmt::{Debug, Display};
@@ -57,11 +53,10 @@ fn types_can_do_what_they_could() {
     is_handle::<Client>();
     is_handle::<ClientConfig>();
     is_handle::<Map<str, u64, Client>>();
-    is_handle::<Map<[u8], Raw, LocalCaller>>();
+    is_handle::<Map<[u8], Vec<u8>, LocalCaller, ringdove::codec::Binary>>();
     is_shared::<Subscription>();
     is_shared::<Scan<str, Client>>();
     is_shared::<Lock<Client>>();
-    is_handle::<Counter<Client>>();
     is_handle::<ringdove::map::Hash<str, u64, Client>>();
     is_handle::<List<u64, LocalCaller>>();
     is_handle::<Set<str, Client>>();
@@ -78,23 +73,20 @@ fn types_can_do_what_they_could() {
     has_default::<SetOptions>();
     is_small::<MapOptions>();
     has_default::<MapOptions>();
-    is_small::<Coded<u8>>();
     is_id::<FencingToken>();
     is_value::<Raw>();
-    is_value::<Text>();
-    has_default::<(Raw, Text, Coded<u8>)>();
+    has_default::<Raw>();
 
     is_handle::<NodeConfig>();
     is_handle::<Settings>();
-    has_default::<(NodeConfig, Settings, Limits, Credentials, RespTls, Eviction, LogFormat)>();
+    has_default::<(NodeConfig, Settings, Limits, Credentials, RespTls)>();
     is_handle::<Credentials>();
     is_handle::<Password>();
     is_value::<RespTls>();
     is_small::<Limits>();
     is_value::<Conflict>();
     is_value::<Origin>();
-    is_small::<(ByteSize, Millis, ListenAddress, Bounded<1, 2>, PartitionCount, Switch, Eviction, LogFormat)>(
-    );
+    is_small::<(ByteSize, Millis, ListenAddress, Bounded<1, 2>, PartitionCount, Switch)>();
     is_value::<(HostPort, Label, LogFilter)>();
     is_parsed::<ByteSize>();
     is_parsed::<Millis>();
@@ -102,9 +94,7 @@ fn types_can_do_what_they_could() {
     is_parsed::<Bounded<1, 2>>();
     is_parsed::<PartitionCount>();
     is_parsed::<Switch>();
-    is_parsed::<Eviction>();
     is_parsed::<Survival>();
-    is_parsed::<LogFormat>();
     is_parsed::<HostPort>();
     is_parsed::<Label>();
     is_parsed::<LogFilter>();
@@ -162,15 +152,13 @@ fn the_types_of_0_2_0_can_do_what_they_could() {
 #[test]
 fn the_types_of_0_4_0_can_do_what_they_could() {
     use ringdove::codec::{Binary, Json, Postcard, Utf8};
-    use ringdove::map::{
-        BloomFilter, Document, InTransaction, JsonKey, LoadOptions, OpenMap, ValueCodec, Watch,
-    };
+    use ringdove::map::{BloomFilter, Document, InTransaction, JsonKey, LoadOptions, OpenMap, Watch};
     fn is_ordered<T: Ord + Hash>() {}
     is_handle::<(ringdove::JsonMap<str, u64>, Document<u64, Client>, BloomFilter<str, LocalCaller>)>();
     is_shared::<(OpenMap<str, u64, Client>, Watch<u64>, ringdove::LockGuard)>();
     is_shared::<InTransaction<'static, Set<str, Client>, Client>>();
-    is_small::<(Json, Postcard, Utf8, Binary, ValueCodec, JsonKey<u8>, LoadOptions)>();
-    has_default::<(Json, Postcard, Utf8, Binary, ValueCodec, JsonKey<u8>, KeyGroups)>();
+    is_small::<(Json, Postcard, Utf8, Binary, JsonKey<u8>, LoadOptions)>();
+    has_default::<(Json, Postcard, Utf8, Binary, JsonKey<u8>, KeyGroups)>();
     is_ordered::<JsonKey<u8>>();
     is_value::<KeyGroups>();
     is_parsed::<KeyGroups>();
@@ -250,20 +238,6 @@ fn errors_say_whether_a_write_was_done() {
     }
 }
 
-/// A type that serde doesn't support.
-#[derive(Debug, PartialEq)]
-struct Flag(bool);
-
-impl Value for Flag {
-    fn to_bytes(&self) -> Result<Cow<'_, [u8]>, Error> {
-        Ok(Cow::Borrowed(if self.0 { b"yes" } else { b"no" }))
-    }
-
-    fn from_bytes(bytes: Vec<u8>) -> Result<Flag, Error> {
-        Ok(Flag(bytes == b"yes"))
-    }
-}
-
 struct User(u32);
 
 impl Key for User {
@@ -286,30 +260,26 @@ struct Fake;
 impl Caller for Fake {
     async fn call(&self, map: MapId, args: &[&[u8]]) -> Result<Reply, Error> {
         assert_eq!((map, args), (MapId(7), &[&b"GET"[..], b"user:1"][..]));
-        Ok(Reply::Bulk(b"yes".to_vec()))
+        Ok(Reply::Bulk(b"true".to_vec()))
     }
 }
 
 #[test]
-fn programs_bring_their_own_keys_values_and_callers() {
-    let map: Map<User, Flag, Fake> = Map::new(Fake, MapId(7));
+fn programs_bring_their_own_keys_and_callers() {
+    let map: Map<User, bool, Fake> = Map::with_id(Fake, MapId(7), ringdove::codec::Json);
     let id: MapId = map.clone().id();
     assert_eq!(id, MapId(7));
     let runtime = tokio::runtime::Builder::new_current_thread().build().expect("a runtime");
-    assert_eq!(runtime.block_on(map.get(&User(1))), Ok(Some(Flag(true))));
+    assert_eq!(runtime.block_on(map.get(&User(1))), Ok(Some(true)));
 }
 
 /// A new build reads the data that an old one stored.
 #[test]
-fn keys_and_values_are_stored_as_they_were() {
+fn keys_are_stored_as_they_were() {
     fn key<K: Key + ?Sized>(key: &K, stored: &[u8]) {
         let bytes: Cow<'_, [u8]> = key.to_bytes().expect("bytes");
         assert_eq!(&*bytes, stored);
         let _: K::Owned = K::from_bytes(bytes.into_owned()).expect("a key");
-    }
-    fn value<V: Value + PartialEq + Debug>(value: V, stored: &[u8]) {
-        assert_eq!(&*value.to_bytes().expect("bytes"), stored);
-        assert_eq!(V::from_bytes(stored.to_vec()), Ok(value));
     }
     key("user:1", b"user:1");
     key(&"user:1".to_owned(), b"user:1");
@@ -327,14 +297,6 @@ fn keys_and_values_are_stored_as_they_were() {
     key(&-1i64, b"-1");
     key(&-1i128, b"-1");
     key(&-1isize, b"-1");
-    key(&Coded((1u8, true)), &[1, 1]);
-    value(300u64, &[0xac, 0x02]);
-    value((true, Some("a".to_owned()), vec![-1i32]), &[1, 1, 1, b'a', 1, 1]);
-    value(Raw(vec![0, 255]), &[0, 255]);
-    value(Raw::from("raw"), b"raw");
-    value(Text("text".to_owned()), b"text");
-    value(Text::from("text"), b"text");
-    assert!(matches!(Text::from_bytes(vec![255]), Err(Error::Decode(_))));
 }
 
 #[test]
@@ -410,18 +372,6 @@ fn single_settings_are_values() {
     assert_eq!("a-1".parse(), Ok(Label("a-1".to_owned())));
     assert_eq!("off".parse(), Ok(Switch(false)));
     assert_eq!("debug".parse(), Ok(LogFilter("debug".to_owned())));
-    for policy in [Eviction::NoEviction, Eviction::AllKeysLru, Eviction::VolatileTtl] {
-        let word: &'static str = policy.as_str();
-        assert_eq!(word.parse(), Ok(policy));
-        match policy {
-            Eviction::NoEviction | Eviction::AllKeysLru | Eviction::VolatileTtl => {}
-        }
-    }
-    match LogFormat::default() {
-        LogFormat::Text | LogFormat::Plain => {}
-    }
-    let policies: [Eviction; 3] = Eviction::ALL;
-    assert_eq!(policies.map(|policy| policy.to_string()), ["noeviction", "allkeys-lru", "volatile-ttl"]);
     for policy in [SyncPolicy::Always, SyncPolicy::EverySecond, SyncPolicy::Never] {
         let word: &'static str = policy.as_str();
         assert_eq!(word.parse(), Ok(policy));
@@ -430,10 +380,7 @@ fn single_settings_are_values() {
         }
     }
     assert_eq!((SyncPolicy::default(), LineFormat::default()), (SyncPolicy::EverySecond, LineFormat::Text));
-    assert_eq!(
-        (LineFormat::from(LogFormat::Plain), "json".parse()),
-        (LineFormat::Plain, Ok(LineFormat::Json))
-    );
+    assert_eq!("json".parse(), Ok(LineFormat::Json));
     match "auto".parse().expect("a rule") {
         Survival::Auto | Survival::Majority | Survival::Takeover => {}
     }
@@ -452,7 +399,6 @@ fn the_single_settings_of_0_2_0_are_values() {
         (EvictionPolicy::VolatileTtl, "volatile-ttl"),
     ];
     let (all, names): (&[EvictionPolicy], String) = (EvictionPolicy::ALL, EvictionPolicy::names());
-    let mut config = NodeConfig::default();
     for (policy, word) in policies {
         assert_eq!((policy.as_str(), &*policy.to_string(), word.parse()), (word, word, Ok(policy)));
         assert!(all.contains(&policy) && names.contains(word));
@@ -461,10 +407,7 @@ fn the_single_settings_of_0_2_0_are_values() {
             ["allkeys", "lfu", "random"].map(|part| word.contains(part))
         );
         assert_eq!(policy.is_lru(), word.contains("lru"));
-        config.set_eviction_policy(policy);
-        assert_eq!(config.eviction_policy(), policy);
     }
-    assert_eq!(EvictionPolicy::from(Eviction::AllKeysLru), EvictionPolicy::AllKeysLru);
     assert_eq!(
         [ServerMode::Cluster, ServerMode::Standalone].map(ServerMode::as_str),
         ["cluster", "standalone"]
@@ -508,13 +451,12 @@ fn configurations_are_written_and_checked() {
         split_transactions: true,
         enable_debug_command: true,
         memory_bytes_max: 1 << 20,
-        eviction: Eviction::AllKeysLru,
+        eviction: EvictionPolicy::AllKeysLru,
         limits: Limits { key_bytes_max: 1, value_bytes_max: 1, clients_max: 1, op_timeout_ms: 100 },
-        unbatched_replication: Some(1),
         drain_timeout: Duration::from_secs(1),
         copy_bytes_per_s: 1,
         log_filter: "info".to_owned(),
-        log_format: LogFormat::Plain,
+        log_format: LineFormat::Plain,
         cluster_name: Some("doves".to_owned()),
         expected_nodes: Some(3u16),
         hold_level: true,
@@ -523,7 +465,6 @@ fn configurations_are_written_and_checked() {
         data_damaged: true,
         sync: SyncPolicy::Always,
         rebuild_after: Duration::from_secs(1),
-        log_json: true,
         advertise_resp: Some(SocketAddr::from(([127, 0, 0, 1], 1))),
         unix_socket: Some(UnixSocketConfig {
             path: PathBuf::from("/run/ringdove.sock"),
@@ -535,7 +476,6 @@ fn configurations_are_written_and_checked() {
         pipeline_bytes_max: Some(64u64 << 20),
         acl_file: None::<AclFile>,
         announce_mode: ServerMode::Cluster,
-        eviction_override: Some(EvictionPolicy::AllKeysLfu),
         threads: ThreadCount::Fixed(1),
         lane_timeout: Duration::from_secs(50),
         local_keyspace: true,
@@ -710,7 +650,6 @@ fn layers_of_settings_are_written_out() {
         resp_tls_cert: path(),
         resp_tls_key: path(),
         max_memory: Some(ByteSize(0)),
-        eviction: Some(Eviction::VolatileTtl),
         max_key_size: Some(ByteSize(1)),
         max_value_size: Some(ByteSize(1)),
         max_clients: Some(Bounded::<1, 1_000_000>(1)),
@@ -718,11 +657,9 @@ fn layers_of_settings_are_written_out() {
         resp_redirect: Some(Switch(true)),
         split_transactions: Some(Switch(true)),
         enable_debug_command: Some(Switch(true)),
-        unbatched_replication: Some(Bounded::<1, 1_000>(1)),
         copy_rate: Some(ByteSize(1)),
         drain_timeout: Some(Millis(1)),
         log: Some(LogFilter("info".to_owned())),
-        log_format: Some(LogFormat::Plain),
         cluster: Some(Label("doves".to_owned())),
         expect_nodes: Some(Bounded::<1, 4_096>(3)),
         // Its type has no public name.
@@ -730,12 +667,10 @@ fn layers_of_settings_are_written_out() {
         data: path(),
         data_moved: Some(Switch(true)),
         data_damaged: Some(Switch(true)),
-        sync: Some(SyncPolicy::Always),
         rebuild_after: Some(Millis(1_000)),
         hold_level: Some(Switch(true)),
         log_lines: Some(LineFormat::Plain),
         standalone: Some(Switch(false)),
-        advertise_resp: address(),
         unix_socket: path(),
         unix_socket_mode: Some(FileMode(0o700)),
         acl_file: path(),

@@ -1,7 +1,7 @@
 //! Tests of changes, eviction and deltas.
 
 use super::*;
-use crate::ids::{Incarnation, Level};
+use crate::ids::Incarnation;
 use crate::script::ScriptFlags;
 use crate::table::{ClusterSettings, Member, Survival, Table, TableChange};
 use CatalogChange::{AddLibraries, DeleteLibrary, FlushScripts, LoadScript, ShareScript};
@@ -10,7 +10,7 @@ const ME: NodeId = NodeId(1);
 
 fn table() -> Table {
     let settings = ClusterSettings { partitions: 1, replicas: 1, min_copies: 1, survival: Survival::Auto };
-    let mut table = Table { level: Level::SCRIPTS, ..Table::new(Incarnation(1), settings) };
+    let mut table = Table::new(Incarnation(1), settings);
     table.members.insert(ME, Member::up(ME, "me".into(), ([127, 0, 0, 1], 1).into()));
     table
 }
@@ -39,7 +39,6 @@ fn scripts(table: &Table) -> Vec<u8> {
 fn a_request_is_applied_once_and_only_for_a_member_at_level_4() {
     let flush = |by, number| TableChange::Catalog(by, CatalogRequest { number, changes: vec![FlushScripts] });
     assert_eq!(table().apply(&[flush(ME, 2), flush(ME, 2), flush(ME, 1), flush(NodeId(2), 3)]).applied, 1);
-    assert_eq!(Table { level: Level(3), ..table() }.apply(&[flush(ME, 1)]).applied, 0);
 }
 
 #[test]

@@ -2,7 +2,7 @@
 //! group. Nodes start an incarnation outside of Raft, when the old Raft group can't continue.
 
 use super::{Assignment, Member, MemberStatus, Table, TableChange};
-use crate::ids::{Epoch, Incarnation, Level, NodeId, VoterId};
+use crate::ids::{Epoch, Incarnation, NodeId, VoterId};
 use crate::small_map::SmallMap;
 use std::sync::Arc;
 
@@ -85,9 +85,7 @@ impl Table {
             Table { incarnation, version: self.version.next(), carried_by, swaps, ..self.clone() };
         table.members.values_mut().for_each(|former| former.status = MemberStatus::Down);
         table.stores.voters.clear();
-        if table.level >= Level::DURABLE {
-            table.stores.of.insert(member.node, voter);
-        }
+        table.stores.of.insert(member.node, voter);
         table.members.insert(member.node, member);
         debug_assert_eq!(table.checks(), Ok(()));
         table

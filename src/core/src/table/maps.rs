@@ -6,13 +6,13 @@
 //! entries.
 //!
 //! Rust clients keep a map's id for as long as they run, so a map that one of them has opened is *permanent*. Only
-//! *temporary* maps, which have been used by name alone, can be destroyed. Below level 4, all maps are permanent.
+//! *temporary* maps, which have been used by name alone, can be destroyed.
 
 use super::{
     ClusterSettings, MAP_COUNT_MAX, MapDefaults, MapDefinition, NAME_BYTES_MAX, Survival, Table, TableChange,
 };
 use crate::database::{DATABASES, DatabaseMaps};
-use crate::ids::{Incarnation, Level, MapId, PartitionId};
+use crate::ids::{Incarnation, MapId, PartitionId};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 
@@ -217,11 +217,10 @@ impl Table {
 
     /// Whether `change` would change this table.
     pub fn is_changed_by(&self, change: &MapChange) -> bool {
-        self.level >= Level::TEMPORARY_MAPS
-            && match change {
-                MapChange::Create(name) => self.map_id(name).is_none() && self.accepts_map(name),
-                MapChange::Destroy(map) => self.is_temporary(*map) && !self.catalog.is_read_only(),
-            }
+        match change {
+            MapChange::Create(name) => self.map_id(name).is_none() && self.accepts_map(name),
+            MapChange::Destroy(map) => self.is_temporary(*map) && !self.catalog.is_read_only(),
+        }
     }
 
     pub(super) fn change_map(&mut self, change: &MapChange) -> bool {
@@ -271,10 +270,10 @@ mod tests {
     use crate::ids::Incarnation;
     use crate::table::{ClusterSettings, Survival};
 
-    fn table(level: Level) -> Table {
+    fn table() -> Table {
         let settings =
             ClusterSettings { partitions: 1, replicas: 1, min_copies: 1, survival: Survival::Auto };
-        Table { level, ..Table::new(Incarnation(1), settings) }
+        Table::new(Incarnation(1), settings)
     }
 
     fn create(table: &mut Table, name: &str) -> MapId {
@@ -284,7 +283,7 @@ mod tests {
 
     #[test]
     fn a_destroyed_map_frees_its_slot_for_a_map_with_another_id() {
-        let mut table = table(Level::NEWEST);
+        let mut table = table();
         let ids: Vec<MapId> =
             (0..MAP_COUNT_MAX).map(|number| create(&mut table, &number.to_string())).collect();
         assert!(!table.accepts_map("next"));
@@ -307,16 +306,11 @@ mod tests {
 
     #[test]
     fn a_map_that_is_opened_by_id_can_no_longer_be_destroyed() {
-        let mut table = table(Level::NEWEST);
+        let mut table = table();
         let map = create(&mut table, "m");
         assert_eq!(table.permanent_map_id("m"), None);
         assert!(table.define_map(&MapDefinition { name: "m".to_owned(), defaults: MapDefaults::default() }));
         assert!(!table.change_map(&MapChange::Destroy(map)));
         assert_eq!(table.permanent_map_id("m"), Some(map));
-    }
-
-    #[test]
-    fn there_are_no_temporary_maps_below_level_4() {
-        assert!(!table(Level(3)).change_map(&MapChange::Create("m".to_owned())));
     }
 }

@@ -4,7 +4,7 @@
 //! member is an owner again in the same table in which another member fails or leaves.
 
 use super::Table;
-use crate::ids::{Level, NodeId};
+use crate::ids::NodeId;
 use crate::small_map::SmallMap;
 use serde::{Deserialize, Serialize};
 
@@ -45,9 +45,8 @@ impl Table {
     }
 
     pub(super) fn set_quarantine(&mut self, member: Option<NodeId>) -> bool {
-        let applies: bool = self.level >= Level::QUARANTINES
-            && member != self.quarantine.member
-            && member.is_none_or(|node| self.members.contains_key(&node));
+        let applies: bool =
+            member != self.quarantine.member && member.is_none_or(|node| self.members.contains_key(&node));
         if applies {
             // A quarantine that ends because the cluster needs the member does not make the next one a relapse.
             if let Some(node) = self.quarantine.member.filter(|_| self.quarantined().is_none()) {

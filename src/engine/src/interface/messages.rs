@@ -26,7 +26,6 @@ impl Engine {
             | Message::SnapshotEnd { partition, .. }
             | Message::SnapshotDone { partition, .. }
             | Message::Base { partition, .. }
-            | Message::Manifest { partition, .. }
             | Message::DigestManifest { partition, .. }
             | Message::MissingKeys { partition, .. }
             | Message::Outline { partition, .. }
@@ -93,8 +92,9 @@ impl Engine {
                     self.node.cx.peers.send(from, &Message::Published { number, receivers });
                 }
             }
+            // The previous release sends the second form while it has no cluster.
             Message::Subscribe(interest) | Message::SubscribeForBroadcast(interest) => {
-                clients.subscribe(cx, from, interest, matches!(message, Message::SubscribeForBroadcast(_)));
+                clients.subscribe(cx, from, interest);
                 clients.update_interest(cx, &self.node.surveys);
             }
             Message::Feed { header, items } => clients.handle_feed(cx, &ops.router, from, header, items),
@@ -204,7 +204,7 @@ impl Engine {
                 self.node.controller.sealed(now, from, sealed);
             }
             // Ignore `Sealed` if this node is no longer the leader.
-            Message::Sealed(_) => {}
+            Message::Sealed(_) | Message::Unused => {}
             // `Engine::frame` handles batches and records.
             Message::Batch(_) | Message::Records(_) => {}
         }

@@ -210,6 +210,11 @@ impl<'a> EngineView<'a> {
     pub fn outdated(&self, level_max: Level, incarnation: Incarnation) -> Option<String> {
         self.node.outdated(level_max, incarnation)
     }
+    /// Whether a peer that supports these levels may belong to a cluster that is too old for this build. The driver must then refuse
+    /// the link, and call [`Engine::met_older`](super::Engine::met_older).
+    pub fn is_older(&self, level_min: Level, level_max: Level) -> bool {
+        self.node.is_older(level_min, level_max)
+    }
     /// The newest level that this node supports.
     pub fn level_max(&self) -> Level {
         self.node.cx.view.config.peers.level_max
@@ -323,12 +328,6 @@ impl<'a> EngineView<'a> {
     /// run alone, because such clients retry `LOADING` themselves, and operators use them to ask why a node waits.
     pub fn holds_calls(&self) -> bool {
         self.node.joining.may_run_alone(&self.node.cx.view) && self.users_state().holds_commands()
-    }
-
-    /// The level of the cluster that this node is in or has found, if the node has an ACL file and that level cannot
-    /// store users. The driver must then stop the node.
-    pub fn level_without_users(&self) -> Option<Level> {
-        self.node.catalog.level_without_users(self.table())
     }
 
     /// The scripts that this node has received with EVAL.

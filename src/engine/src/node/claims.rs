@@ -11,9 +11,8 @@
 use super::{Context, Joining};
 use crate::message::{CLAIMED_SEEDS_MAX, Message};
 use crate::peers::Peers;
-use ringdove_core::ids::{Incarnation, Level, NodeId};
+use ringdove_core::ids::{Incarnation, NodeId};
 use ringdove_core::small_map::SmallMap;
-use ringdove_core::table::Table;
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
 
@@ -43,13 +42,6 @@ impl Claims {
         self.received.retain(|&node, claim| peers.linked(node) && (!is_full || holds(claim, known)));
         if self.received.len() < CLAIMS_MAX {
             self.received.insert(from, claim);
-        }
-    }
-
-    /// Earlier builds send no claims, so the members in their partition table take the place of one.
-    pub(super) fn record_table(&mut self, peers: &Peers, from: NodeId, table: &Table) {
-        if peers.level(from) < Level::SEED_CLAIMS {
-            self.record(peers, from, table.members.values().map(|member| member.quic).collect());
         }
     }
 

@@ -33,9 +33,6 @@ pub enum Output {
     Wake(ConnectionId),
     /// Apply a query to the connections or the journal of this node, and pass the count to [`Engine::answer_query`](crate::interface::Engine::answer_query).
     Query(Arc<Query>),
-    /// Send a query to a node of level 4 in the form that this node knows, and pass the result to
-    /// [`Engine::query_answered`](crate::interface::Engine::query_answered).
-    AskEarlierBuild(NodeId, Arc<Query>),
     /// The result of [`Engine::inquire`](crate::interface::Engine::inquire).
     Found(InquiryId, Box<Finding>),
     /// Propose an entry to the Raft log (only while leading).
@@ -67,6 +64,8 @@ pub enum Output {
     /// This node has a default data directory, and would have to join a cluster at this level, which predates such
     /// directories. The node has not asked to join. This process must remove the directory, and exit.
     UnwantedDirectory(Level),
+    /// The node at this address belongs to a cluster that is too old for this build. This process must exit.
+    OlderCluster(SocketAddr),
     /// The other members have removed this node while it was unreachable. Its id is never used again: only a new
     /// process can join.
     Removed,

@@ -84,7 +84,7 @@ pub(crate) use record_work::RecordWork;
 use recovery::{DeltaReceiver, DeltaSender, EarlyPart};
 use ringdove_core::dedup::DedupTable;
 use ringdove_core::hlc::Hlc;
-use ringdove_core::ids::{Epoch, Level, NodeId, PartitionId, Sequence, Version};
+use ringdove_core::ids::{Epoch, NodeId, PartitionId, Sequence, Version};
 use ringdove_core::mutants::Mutant;
 use ringdove_core::small_map::SmallMap;
 use ringdove_core::table::Assignment;
@@ -456,9 +456,7 @@ impl Partition {
             self.drop_staging(lane);
             self.attachment = Attachment::default();
         }
-        // An earlier level doesn't journal which records are committed.
-        let commits_all: bool = lane.view.table.level < Level::JOURNALED_COMMITS
-            || lane.view.config.mutation.is(Mutant::CommitResumedLog);
+        let commits_all: bool = lane.view.config.mutation.is(Mutant::CommitResumedLog);
         if let Some(replica) =
             self.replica.as_mut().filter(|replica| in_sync && replica.is_back && commits_all)
         {
@@ -504,7 +502,7 @@ impl Partition {
         };
         // Nothing would free the cleared entries of leftovers.
         let is_useful: bool = !replica.shard.is_empty() && !replica.shard.has_trash();
-        if replica.is_ousted && replica.is_base(lane.view.table.level) && is_useful {
+        if replica.is_ousted && !replica.is_inconsistent && is_useful {
             lane.memory.keep_as_leftovers(self.id, std::mem::take(&mut replica.shard), lane.view.now.mono_us);
         }
         self.discard_replica(lane);
@@ -552,7 +550,7 @@ impl Partition {
         self.save_base(lane);
         if let Some(staging) = self.staging.take() {
             let shard: Shard = staging.replica.shard;
-            match staging.has_chunks && lane.view.table.level >= Level::OUTLINES {
+            match staging.has_chunks {
                 true => lane.memory.keep_as_leftovers(self.id, shard, lane.view.now.mono_us),
                 false => lane.free_lazily(shard),
             }

@@ -164,7 +164,6 @@ fn every_setting_can_come_from_every_source() {
         ("slowlog-log-slower-than", "-1"),
         ("slowlog-max-len", "5"),
         ("enable-debug-command", "true"),
-        ("unbatched-replication", "1"),
         ("drain-timeout", "9s"),
         ("threads", "auto"),
         ("lane-timeout", "20s"),
@@ -227,6 +226,13 @@ fn every_source_accepts_the_names_and_values_of_config_set() {
     for variables in [both, [both[1], both[0]]] {
         assert_eq!(load(&[], &variables).unwrap().memory_bytes_max, 2 << 30);
     }
+}
+
+#[test]
+fn a_file_takes_fractions_and_the_seconds_of_redis() {
+    let file = file("timeout = 300\ndrain-timeout = '1.5s'");
+    let config: NodeConfig = load(&["--config", file.path().to_str().unwrap()], &[]).unwrap();
+    assert_eq!((config.idle_timeout.as_millis(), config.drain_timeout.as_millis()), (300_000, 1_500));
 }
 
 #[test]
@@ -304,6 +310,21 @@ fn the_file_is_refused_with_line_and_reason() {
     assert!(
         refusal("replicas = 2\nmin-copies = 3").starts_with("FILE, line 2: a write would need 3 replicas")
     );
+}
+
+#[test]
+fn a_removed_setting_names_its_replacement_in_every_source() {
+    for (name, value, replacement) in [
+        ("unbatched-replication", "1", "leave it out"),
+        ("log", "info,ringdove::drivers=debug", "`ringdove_server`"),
+    ] {
+        let variable: String = names::variable_of(&name.replace('-', "_"));
+        for said in [refusal(&format!("{name} = '{value}'")), load(&[], &[(&variable, value)]).unwrap_err()] {
+            assert!(said.contains("was removed") && said.contains(replacement), "{said}");
+        }
+    }
+    assert!(load(&[], &[("RINGDOVE_UNBATCHED_REPLICATION", "")]).is_ok());
+    assert!(load(&["--log", "ringdove=debug,ringdove_server::raft=trace"], &[]).is_ok());
 }
 
 #[test]

@@ -1,6 +1,7 @@
 //! The value types of individual settings. Each type has one parser, which is shared by flags, environment variables
 //! and the configuration file.
 
+use super::names::removed;
 use crate::journal::SyncPolicy;
 use ringdove_core::text::{Quoted, cleaned};
 pub use ringdove_session::ServerMode;
@@ -72,7 +73,7 @@ impl fmt::Display for ByteSize {
     }
 }
 
-/// A duration in whole milliseconds, parsed from a number and a unit: `250ms`, `5s`, `2m`, `1h`.
+/// A duration in whole milliseconds, in the syntax of [humantime](https://docs.rs/humantime): `250ms`, `1.5s`, `2m`, `1h30m`, `7d`.
 ///
 /// ```
 /// use ringdove_server::config::Millis;
@@ -87,23 +88,14 @@ impl FromStr for Millis {
     fn from_str(text: &str) -> Result<Millis, String> {
         let text = cleaned(text);
         let shown = Quoted(text);
-        let wrong =
-            || format!("{shown} is not a duration: write a number and a unit, such as 250ms, 5s, 2m or 1h");
-        let (number, unit) = split_unit(text);
-        let factor = match unit {
-            "ms" => 1.0,
-            "s" => 1_000.0,
-            "m" | "min" => 60_000.0,
-            "h" => 3_600_000.0,
-            "d" => 86_400_000.0,
-            _ => return Err(wrong()),
-        };
-        if !is_decimal(number) {
-            return Err(wrong());
+        match humantime::parse_duration(text).map(|span| span.as_millis()) {
+            // Longer times are of no use, and calculations with them could overflow.
+            Ok(3_200_000_000_001..) => Err(format!("{shown} is more than a century")),
+            Ok(ms) => Ok(Millis(ms as u64)),
+            Err(_) => Err(format!(
+                "{shown} is not a duration: write a number and a unit, such as 250ms, 5s, 2m or 1h"
+            )),
         }
-        let ms = number.parse::<f64>().map_err(|_| wrong())? * factor;
-        // A limit of a century: longer times are of no use, and calculations with them could overflow.
-        if ms > 3.2e12 { Err(format!("{shown} is more than a century")) } else { Ok(Millis(ms as u64)) }
     }
 }
 
@@ -328,30 +320,6 @@ impl FromStr for SyncPolicy {
     }
 }
 
-/// The format of log lines.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub enum LogFormat {
-    /// Each line has the time, level, target, message and fields. The output is coloured on a terminal.
-    #[default]
-    Text,
-    /// Like `Text`, but without time and colours, for collectors such as journald that add their own.
-    Plain,
-}
-
-impl FromStr for LogFormat {
-    type Err = String;
-
-    fn from_str(text: &str) -> Result<LogFormat, String> {
-        let text = cleaned(text);
-        let shown = Quoted(text);
-        match text.to_ascii_lowercase().as_str() {
-            "text" => Ok(LogFormat::Text),
-            "plain" => Ok(LogFormat::Plain),
-            _ => Err(format!("{shown} is not one of text, plain")),
-        }
-    }
-}
-
 /// The format of each line of a node's output.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
@@ -365,31 +333,22 @@ pub enum LineFormat {
     Json,
 }
 
-impl From<LogFormat> for LineFormat {
-    fn from(format: LogFormat) -> LineFormat {
-        match format {
-            LogFormat::Text => LineFormat::Text,
-            LogFormat::Plain => LineFormat::Plain,
-        }
-    }
-}
-
 impl FromStr for LineFormat {
     type Err = String;
 
     fn from_str(text: &str) -> Result<LineFormat, String> {
         let text = cleaned(text);
-        match text.parse::<LogFormat>() {
-            Ok(format) => Ok(format.into()),
-            Err(_) if text.eq_ignore_ascii_case("json") => Ok(LineFormat::Json),
-            Err(_) => Err(format!("{} is not one of text, plain, json", Quoted(text))),
+        match text.to_ascii_lowercase().as_str() {
+            "text" => Ok(LineFormat::Text),
+            "plain" => Ok(LineFormat::Plain),
+            "json" => Ok(LineFormat::Json),
+            _ => Err(format!("{} is not one of text, plain, json", Quoted(text))),
         }
     }
 }
 
 /// The log filter: a level (`error`, `warn`, `info`, `debug`, `trace`) or directives such as
-/// `info,ringdove_server=debug`. The `ringdove` program also accepts the targets of version 0.1, such as
-/// `ringdove::drivers`.
+/// `info,ringdove_server=debug`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct LogFilter(pub String);
 
@@ -399,6 +358,9 @@ impl FromStr for LogFilter {
     fn from_str(text: &str) -> Result<LogFilter, String> {
         let text = cleaned(text);
         let shown = Quoted(text);
+        if let Some(reason) = text.split(',').find_map(|directive| removed(directive.trim())) {
+            return Err(reason);
+        }
         match tracing_subscriber::EnvFilter::try_new(text) {
             Ok(_) => Ok(LogFilter(text.to_owned())),
             Err(error) => {
@@ -453,11 +415,22 @@ mod tests {
 
     #[test]
     fn spans_need_a_unit() {
-        assert_eq!("250ms".parse(), Ok(Millis(250)));
-        assert_eq!("1.5s".parse(), Ok(Millis(1_500)));
-        assert_eq!("2m".parse(), Ok(Millis(120_000)));
-        assert_eq!("1h".parse(), Ok(Millis(3_600_000)));
-        for text in ["5", "s", "-1s", "5 weeks", "", "1..5s"] {
+        for (text, ms) in [
+            ("250ms", 250),
+            ("1.5s", 1_500),
+            ("'1.5 s'\r", 1_500),
+            ("1.0005s", 1_000),
+            ("2m", 120_000),
+            ("2min", 120_000),
+            ("1h", 3_600_000),
+            ("1h30m", 5_400_000),
+            ("0.5d", 43_200_000),
+            ("0s", 0),
+        ] {
+            assert_eq!(text.parse(), Ok(Millis(ms)), "{text}");
+        }
+        assert_eq!(["300", "5m"].map(Millis::or_seconds), [Ok(Millis(300_000)), Ok(Millis(300_000))]);
+        for text in ["5", "s", "-1s", "5 parsecs", "", "1..5s"] {
             assert!(text.parse::<Millis>().unwrap_err().contains("is not a duration"), "{text}");
         }
         assert!("99999999999d".parse::<Millis>().is_err());
@@ -495,9 +468,9 @@ mod tests {
         assert!("two words".parse::<Label>().is_err());
         assert!("".parse::<Label>().is_err());
         assert_eq!("off".parse(), Ok(Switch(false)));
-        assert_eq!("allkeys-lru".parse(), Ok(crate::config::Eviction::AllKeysLru));
+        assert_eq!("allkeys-lru".parse(), Ok(crate::config::EvictionPolicy::AllKeysLru));
         assert_eq!("takeover".parse(), Ok(Survival::Takeover));
-        assert_eq!("ALLKEYS-LRU".parse(), Ok(crate::config::Eviction::AllKeysLru));
+        assert_eq!("ALLKEYS-LRU".parse(), Ok(crate::config::EvictionPolicy::AllKeysLru));
         assert_eq!("Majority".parse(), Ok(Survival::Majority));
         assert_eq!(["PLAIN", "Json"].map(str::parse), [Ok(LineFormat::Plain), Ok(LineFormat::Json)]);
         assert!("ringdove=loud".parse::<LogFilter>().is_err());

@@ -53,7 +53,7 @@ fn is_stop_notice(reason: &DownReason) -> bool {
 impl Links for NodeLinks {
     fn link_up(&self, peer: NodeId, hello: &Hello, _addr: SocketAddr) {
         self.core.with(|engine, now| {
-            engine.greeted(now, peer, Level(hello.protocol_max), hello.incarnation, hello.wall_ms);
+            engine.greeted(peer, Level(hello.protocol_max));
             engine.link_up(now, peer, hello.quic, hello.incarnation);
         });
     }
@@ -103,8 +103,8 @@ impl Links for NodeLinks {
             {
                 return Ok(Bytes::new());
             }
-            if super::surveys::is_question(&body) {
-                return Ok(super::surveys::answer(&core, &body).await);
+            if body == crate::quic::PROBE {
+                return Ok(Bytes::from_static(super::surveys::PROBE_ANSWER));
             }
             let me = core.inspect(|engine, _| engine.me());
             let (route, body) =
@@ -125,7 +125,16 @@ impl Links for NodeLinks {
     }
 
     fn outdated(&self, hello: &Hello) -> Option<String> {
-        self.core.inspect(|engine, _| engine.outdated(Level(hello.protocol_max), hello.incarnation))
+        let (min, max) = (Level(hello.protocol_min), Level(hello.protocol_max));
+        if !self.core.inspect(|engine, _| engine.is_older(min, max)) {
+            return self.core.inspect(|engine, _| engine.outdated(max, hello.incarnation));
+        }
+        self.met_older(hello.quic);
+        Some(if max < Level::OLDEST { Level::OLDEST.outdates(max) } else { Level::older_cluster(hello.quic) })
+    }
+
+    fn met_older(&self, addr: SocketAddr) {
+        self.core.with(|engine, now| engine.met_older(now, addr));
     }
 
     fn accepts(&self, hello: &Hello) -> Result<(), Rejection> {

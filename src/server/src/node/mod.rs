@@ -88,7 +88,7 @@ use lock::{Locked, Purpose};
 use parking_lot::Mutex;
 use ringdove_commands::op::ReplyBytes;
 use ringdove_core::clients::{ConnectionId, Query};
-use ringdove_core::ids::{Incarnation, VoterId};
+use ringdove_core::ids::{Incarnation, Level, VoterId};
 use ringdove_core::outcome::RequestId;
 use ringdove_core::pubsub::{Delivery, MessageMemory};
 use ringdove_core::table::{Table, TableEntry};
@@ -542,9 +542,6 @@ impl NodeCore {
             }
             Output::MessagesDropped(sink) => self.sink(sink).iter().for_each(|sink| sink.messages_dropped()),
             Output::Wake(connection) => self.sink(connection.0).iter().for_each(|sink| sink.wake()),
-            Output::AskEarlierBuild(node, query) => {
-                spawn_local(self.clone().ask_earlier_build(mesh.clone(), node, query));
-            }
             Output::Found(id, finding) => self.0.inquiries.finish(id, *finding),
             Output::Query(query) => drop(self.0.queries.send(query)),
             Output::Send(peer, class, frame) => {
@@ -575,12 +572,8 @@ impl NodeCore {
             Output::Form(table) => self.order(LogOrder::Form(table)),
             Output::JoinLog(voter, incarnation) => self.order(LogOrder::Join(voter, incarnation)),
             Output::TableChanged => {
-                let (table, settled) = self.inspect(|engine, now| {
-                    if engine.has_cluster_time() {
-                        self.0.clock.set_cluster_time(now);
-                    }
-                    (engine.table().clone(), engine.settled_incarnation())
-                });
+                let (table, settled) =
+                    self.inspect(|engine, _| (engine.table().clone(), engine.settled_incarnation()));
                 mesh.set_incarnation(settled);
                 mesh.end_outdated();
                 let mut offline = self.0.offline.lock();
@@ -598,6 +591,7 @@ impl NodeCore {
                  histories differ: restart this node, and it will adopt the data of the cluster"
                     .to_owned(),
             ),
+            Output::OlderCluster(peer) => self.end(Level::older_cluster(peer)),
             Output::UnwantedDirectory(level) => self.give_up_directory(level),
             Output::Twin(other) => {
                 let addr = self.inspect(|engine, _| engine.peers().get(other).and_then(|peer| peer.quic));

@@ -399,7 +399,7 @@ fn engine_config(config: &NodeConfig, threads: usize) -> EngineConfig {
         },
         bytes_max: config.memory_bytes_max,
         machine_bytes,
-        eviction: config.eviction_policy(),
+        eviction: config.eviction,
         snapshot_bytes_per_s: config.copy_bytes_per_s,
         observer_bytes_per_s: config.observer_bytes_per_s,
         backlog_bytes_max: match (config.observer_buffer_bytes, expected_bytes_max) {
@@ -588,6 +588,9 @@ impl Links for LateLinks {
     }
     fn outdated(&self, hello: &Hello) -> Option<String> {
         self.0.get().and_then(|links| links.outdated(hello))
+    }
+    fn met_older(&self, addr: SocketAddr) {
+        self.0.get().into_iter().for_each(|links| links.met_older(addr));
     }
     fn accepts(&self, hello: &Hello) -> Result<(), Rejection> {
         match self.0.get() {

@@ -3,7 +3,7 @@
 use super::Finding;
 use crate::cases::Checker;
 use crate::cluster::Cluster;
-use ringdove_core::ids::{Level, NodeId};
+use ringdove_core::ids::NodeId;
 use ringdove_core::small_map::SmallMap;
 use ringdove_store::EvictionPolicy;
 
@@ -20,8 +20,7 @@ impl Memory {
             return Ok(());
         }
         let received: u64 = engine.stats().snapshot_bytes_received;
-        let is_excused: bool = engine.config().eviction != EvictionPolicy::NoEviction
-            || engine.table().level < Level::PLACEMENT_BY_BYTES;
+        let is_excused: bool = engine.config().eviction != EvictionPolicy::NoEviction;
         if self.0.insert(node, received).unwrap_or(0) == received
             || !cluster.cases.judge_unless(Checker::Memory, is_excused)
         {

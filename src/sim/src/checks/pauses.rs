@@ -7,7 +7,7 @@
 
 use crate::cases::Checker;
 use crate::cluster::{Cluster, OpKind};
-use ringdove_core::ids::{Incarnation, Level, NodeId, PartitionId, VoterId};
+use ringdove_core::ids::{Incarnation, NodeId, PartitionId, VoterId};
 use ringdove_core::small_map::SmallMap;
 use ringdove_core::table::{Assignment, Table, TableChange};
 use ringdove_engine::waiting::WaitReason;
@@ -150,7 +150,6 @@ fn is_serving(cluster: &Cluster, node: NodeId, agreed: &Table) -> bool {
     };
     cluster.runs(node)
         && (own.incarnation == agreed.incarnation || agreed.carried_by == Some(node))
-        && own.level >= Level::FORWARD_TAGS
         && [own, agreed].into_iter().all(|table| table.is_live(node) && has_majority(table))
 }
 

@@ -1,13 +1,13 @@
 //! Tests leaves and further replicas for which the members lack memory.
 
 use crate::memory::{fill, keys};
-use ringdove_core::ids::{Level, NodeId};
+use ringdove_core::ids::NodeId;
 use ringdove_core::resize::Resize;
 use ringdove_core::table::{ClusterSettings, CopyCounts, Survival};
 use ringdove_engine::config::EngineConfig;
 use ringdove_sim::clock::Clock;
 use ringdove_sim::cluster::Cluster;
-use ringdove_sim::testing::{SECOND_US, at_level, call, formed_on, node_spec, resize, seeds, whole};
+use ringdove_sim::testing::{SECOND_US, call, formed_on, node_spec, resize, seeds, whole};
 use ringdove_store::EvictionPolicy;
 
 const LIMIT: u64 = 1 << 20;
@@ -102,18 +102,6 @@ fn a_full_cache_may_shrink() {
     assert!(resize(&mut cluster, nodes[2], Resize::Leave).starts_with(':'));
     expect_members(&mut cluster, 2);
     assert!(!cluster.engine(nodes[0]).shortage_of(nodes[1]).refuses_writes);
-}
-
-#[test]
-fn a_leader_of_an_earlier_release_checks_nothing() {
-    let config = at_level(Level(5));
-    let (mut cluster, nodes) = filled(1, config, 3, 10);
-    let leaver: NodeId =
-        *nodes.iter().find(|&&node| cluster.engine(node).peers().leader != Some(node)).unwrap();
-    assert!(resize(&mut cluster, leaver, Resize::PlanLeave).contains("0.4.0 or later"));
-    assert!(resize(&mut cluster, leaver, Resize::Leave).starts_with(':'));
-    assert!(resize(&mut cluster, leaver, Resize::CancelLeave).contains("level 6"));
-    expect_members(&mut cluster, 2);
 }
 
 /// Regression: after the restart, every node waited for the learners, so no client could connect to delete keys.

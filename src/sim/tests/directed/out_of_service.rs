@@ -1,16 +1,14 @@
 //! What the clients of a retired cluster and of an incomplete standby experience.
 
 use ringdove_core::clients::ConnectionId;
-use ringdove_core::ids::{Incarnation, Level, MapId, NodeId};
+use ringdove_core::ids::{Incarnation, MapId, NodeId};
 use ringdove_core::observer::{Change, HOME, Request};
 use ringdove_core::role::{ClusterRole, ImportId, OutOfService, RoleChange};
 use ringdove_core::table::{ClusterSettings, Survival};
 use ringdove_session::{Call, Calls};
 use ringdove_sim::cluster::Cluster;
 use ringdove_sim::import::Import;
-use ringdove_sim::testing::{
-    Fixture, SECOND_US, arrived, at_level, call, formed, formed_with, seeds, submit_through, whole,
-};
+use ringdove_sim::testing::{Fixture, SECOND_US, arrived, call, formed, seeds, submit_through};
 
 const SETTINGS: ClusterSettings =
     ClusterSettings { partitions: 8, replicas: 2, min_copies: 2, survival: Survival::Auto };
@@ -156,21 +154,4 @@ fn a_standby_serves_from_its_first_cut_until_it_gets_another_source() {
             "the standby serves when the import says that it has caught up"
         );
     }
-}
-
-#[test]
-fn an_incomplete_standby_of_level_5_is_marked_after_its_upgrade() {
-    let config = at_level(Level(5));
-    let (mut cluster, nodes) = formed_with(1, config, SETTINGS, 3);
-    set_role(&mut cluster, standby(1));
-    cluster.run(SECOND_US);
-    assert!(all_are(&cluster, None), "nodes of 0.3.0 must compute the same table");
-    cluster.level_max = Level::NEWEST;
-    for node in nodes {
-        cluster.start();
-        cluster.settle(60 * SECOND_US);
-        cluster.leave(node);
-        assert!(cluster.run_until(60 * SECOND_US, |cluster| cluster.live().len() == 3 && whole(cluster)));
-    }
-    assert!(cluster.run_until(60 * SECOND_US, |cluster| all_are(cluster, Some(OutOfService::Incomplete))));
 }

@@ -1,7 +1,7 @@
 //! Members whose links lose packets or are broken: the reports, the quarantine, and whether a node is safe to stop.
 
 use crate::mutants::catches;
-use ringdove_core::ids::{Level, NodeId};
+use ringdove_core::ids::NodeId;
 use ringdove_core::mutants::{Mutant, Mutation};
 use ringdove_core::table::{ClusterSettings, Survival};
 use ringdove_engine::config::EngineConfig;
@@ -189,21 +189,6 @@ fn a_witness_takes_no_partitions_of_a_lossy_member() {
     assert_eq!(cluster.ask(nodes[0], "DBSIZE"), ":100");
     cluster.crash(nodes[1]);
     assert_eq!(cluster.call(nodes[0], "GET k0").chars().next(), Some('$'), "the witness still votes");
-}
-
-#[test]
-fn no_quarantine_begins_while_a_member_lacks_the_level() {
-    let mut config = EngineConfig::default();
-    config.peers.level_max = Level(Level::QUARANTINES.0 - 1);
-    let (mut cluster, nodes) = formed_with(1, config, (1, 2, 2), false);
-    cluster.level_max = Level::NEWEST;
-    let upgraded = cluster.start_machines(1..4);
-    cluster.settle_with_voters(MINUTE_US, 1);
-    cluster.depose_leader();
-    cluster.network.make_lossy(upgraded[2], 30);
-    assert!(!cluster.run_until(30 * SECOND_US, |it| it.agreed().unwrap().quarantine.member.is_some()));
-    assert_eq!(cluster.call(nodes[0], "SET k0 new"), "+OK");
-    cluster.assert_no_alarms();
 }
 
 #[test]

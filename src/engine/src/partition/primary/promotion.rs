@@ -4,7 +4,7 @@
 use super::observers::Freezer;
 use super::sharing::Shared;
 use super::syncs::Syncs;
-use super::{Context, Follower, Followers, Primary};
+use super::{Context, Follower, Primary};
 use crate::context::LaneState;
 use crate::partition::{Partition, Role};
 use crate::waiting::WaitReason;
@@ -28,8 +28,6 @@ impl Partition {
             replica.note_divergence(before, replica.last);
         }
         let mut primary = Primary {
-            // Below level 5, the table forgets the eligible replicas of a stalled primary, so no recovery contradicts a commit.
-            followers: Followers::new(replica.last),
             handed_over: if follows_handover { replica.last } else { Sequence(0) },
             began_with: (self.epoch, replica.last, replica.shard.digest()),
             ..Primary::default()
@@ -54,7 +52,7 @@ impl Partition {
         primary.handover = None;
         primary.freezer = Freezer::default();
         primary.syncs = Syncs::default();
-        primary.observers.end_cuts(cx.lane);
+        primary.observers.begin_epoch();
         primary.sealed_us = None;
         primary.grant_again(&mut cx);
         primary.followers.clear(cx.lane);
@@ -113,7 +111,6 @@ impl Partition {
             replica.led_until_here();
         }
         primary.hand_over_operations(lane);
-        primary.observers.end_cuts(lane);
         primary.replies.retry(lane, self.id, WaitReason::Rerouting, false);
         // Effects that were executed but never sent exist only here, so this replica has diverged.
         if primary.followers.unsent() > 0 && primary.has_subscribers() {
