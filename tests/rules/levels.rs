@@ -19,7 +19,7 @@ const EARLIER_LEVELS: &[(&str, &str)] = &[
     ("src/server/src/raft/tests/samples.rs", "samples of stored Raft logs"),
     ("src/client/src/quic/hello.rs", "the minimum for clients, which needs no code"),
     ("tests/rules/golden.rs", "samples of stored formats"),
-    ("tests/it/released/files.rs", "the directories and backups of releases"),
+    ("tests/it/levels.rs", "the refusal of an older peer"),
 ];
 
 fn sources(directory: &Path, found: &mut Vec<PathBuf>) {

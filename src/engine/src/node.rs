@@ -75,6 +75,7 @@ pub(crate) use detector::detect_failures;
 pub use join::{DialResult, Seeds};
 pub use link_health::FaultyLink;
 pub(crate) use link_health::update_link_health;
+pub(crate) use older::{OlderPeer, exit_for_older_peer};
 pub use output::Output;
 pub(crate) use progress::Marks;
 pub(crate) use quorum::is_cut_off_from_voters;
@@ -164,8 +165,8 @@ pub struct Node {
     pub(crate) requests: ControllerRequests,
     /// Since when all members have supported the next level, if this node is the Raft leader.
     level_ready_us: Option<u64>,
-    /// The peer of an older cluster because of which this node is about to exit. Until then, the node forms and continues no cluster.
-    older_peer: Option<older::OlderPeer>,
+    /// The peer of an older cluster because of which this node may have to exit.
+    pub(crate) older_peer: OlderPeer,
     /// Finds or forms a cluster.
     pub(crate) joining: Joining,
     /// The data directories of this node and its peers.
@@ -232,7 +233,7 @@ impl Node {
             }),
             requests: ControllerRequests::default(),
             level_ready_us: None,
-            older_peer: None,
+            older_peer: OlderPeer::default(),
             joining: Joining::new(),
             directories: Directories::default(),
             recovery: Recovery::default(),

@@ -17,7 +17,7 @@ const EXACT: &str = "exact{";
 /// The text that stands for exactly these groups.
 pub fn text_of(groups: &[String]) -> String {
     let text: String = if groups.is_empty() { NONE.to_owned() } else { groups.join(",") };
-    if text.parse() == KeyGroups::new(groups.to_vec()) { text } else { format!("{EXACT}{text}}}") }
+    if text.parse().ok() == KeyGroups::new(groups.to_vec()).ok() { text } else { format!("{EXACT}{text}}}") }
 }
 
 impl FromStr for KeyGroups {

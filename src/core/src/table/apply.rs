@@ -5,7 +5,7 @@
 
 use super::{
     Assignment, Basis, CopyCounts, EligibleReplica, HOLDERS_MAX, MEMBER_COUNT_MAX, Member, MemberStatus,
-    NAME_BYTES_MAX, REPLICAS_MAX, RETIRED_COUNT_MAX, Survival, Swap, Table, TableChange,
+    NAME_BYTES_MAX, REPLICAS_MAX, RETIRED_COUNT_MAX, Survival, Swap, Table, TableChange, earlier,
 };
 use crate::database::DatabaseMaps;
 use crate::ids::{Epoch, Level, NodeId, PartitionId, Sequence, TableVersion};
@@ -27,7 +27,7 @@ impl Table {
     /// skipped and counted.
     pub fn apply(&mut self, entry: &[TableChange]) -> Applied {
         let applied = entry.iter().filter(|change| self.apply_change(change)).count();
-        if !self.forget_earlier_copies() {
+        if !earlier::forget_copies(self) {
             self.forget_replaced_copies();
         }
         self.version = self.version.next();
@@ -37,7 +37,11 @@ impl Table {
 
     /// Applies one change without advancing the version. Returns whether it had an effect.
     pub fn apply_change(&mut self, change: &TableChange) -> bool {
-        if self.level < Level::OLDEST { self.apply_earlier(change) } else { self.change_with_copies(change) }
+        if self.level < Level::OLDEST {
+            earlier::apply(self, change)
+        } else {
+            self.change_with_copies(change)
+        }
     }
 
     /// Applies one change. [`Table::change_with_copies`] then replaces what the change has done to the eligible replicas.

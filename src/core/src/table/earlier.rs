@@ -37,72 +37,68 @@ fn first_level(change: &TableChange) -> Level {
     })
 }
 
-impl Table {
-    /// Applies one change to a table below [`Level::OLDEST`].
-    pub(super) fn apply_earlier(&mut self, change: &TableChange) -> bool {
-        let level: Level = self.level;
-        match *change {
-            _ if level < first_level(change) => false,
-            TableChange::PutMember(ref member) if level < Level(3) => self.put_member(member),
-            // A leave cannot be cancelled.
-            TableChange::SetStatus(node, MemberStatus::Up) if level < Level(6) && !self.is_down(node) => {
-                false
+/// Applies one change to a table below [`Level::OLDEST`].
+pub(super) fn apply(table: &mut Table, change: &TableChange) -> bool {
+    let level: Level = table.level;
+    match *change {
+        _ if level < first_level(change) => false,
+        TableChange::PutMember(ref member) if level < Level(3) => table.put_member(member),
+        // A leave cannot be cancelled.
+        TableChange::SetStatus(node, MemberStatus::Up) if level < Level(6) && !table.is_down(node) => false,
+        // An eligible replica does not keep its process listed.
+        TableChange::RemoveMember(node)
+            if level < Level(5) && table.members.contains_key(&node) && !table.names(node) =>
+        {
+            table.retire(node);
+            true
+        }
+        _ if level < Level(5) => {
+            let applies: bool = table.change(change);
+            if table.level >= Level(5) {
+                begin_to_retain_copies(table);
             }
-            // An eligible replica does not keep its process listed.
-            TableChange::RemoveMember(node)
-                if level < Level(5) && self.members.contains_key(&node) && !self.names(node) =>
-            {
-                self.retire(node);
-                true
+            applies
+        }
+        _ => {
+            let applies: bool = table.change_with_copies(change);
+            if level < Level(6) {
+                table.histories = Default::default();
             }
-            _ if level < Level(5) => {
-                let applies: bool = self.change(change);
-                if self.level >= Level(5) {
-                    self.begin_to_retain_copies();
-                }
-                applies
-            }
-            _ => {
-                let applies: bool = self.change_with_copies(change);
-                if level < Level(6) {
-                    self.histories = Default::default();
-                }
-                applies
-            }
+            applies
         }
     }
+}
 
-    /// Ends an entry below level 5, where a table forgets its eligible replicas as soon as no learner is left. Returns false
-    /// at a later level.
-    pub(super) fn forget_earlier_copies(&mut self) -> bool {
-        if self.level >= Level(5) {
-            return false;
-        }
-        let needed: usize = self.replicas_needed();
-        for held in &mut self.partitions {
-            if !held.eligible.is_empty() && (held.isr.len() >= needed || held.learners.is_empty()) {
-                Arc::make_mut(held).eligible.clear();
-            }
-        }
-        true
+/// Ends an entry below level 5, where a table forgets its eligible replicas as soon as no learner is left. Returns false
+/// at a later level.
+pub(super) fn forget_copies(table: &mut Table) -> bool {
+    if table.level >= Level(5) {
+        return false;
     }
+    let needed: usize = table.replicas_needed();
+    for held in &mut table.partitions {
+        if !held.eligible.is_empty() && (held.isr.len() >= needed || held.learners.is_empty()) {
+            Arc::make_mut(held).eligible.clear();
+        }
+    }
+    true
+}
 
-    /// Describes the time before level 5 by the little that is known about it.
-    fn begin_to_retain_copies(&mut self) {
-        let has_copies = |held: &&mut Arc<Assignment>| !held.eligible.is_empty() || !held.learners.is_empty();
-        for held in self.partitions.iter_mut().filter(has_copies).map(Arc::make_mut) {
-            let forks = held.eligible.iter().map(|eligible| eligible.shared_until);
-            held.past.inherited = forks.filter(|&last| last != Sequence::MAX).max().unwrap_or_default();
-            held.past.forks = vec![Fork { epoch: held.epoch, last: Sequence(0) }];
-        }
+/// Describes the time before level 5 by the little that is known about it.
+fn begin_to_retain_copies(table: &mut Table) {
+    let has_copies = |held: &&mut Arc<Assignment>| !held.eligible.is_empty() || !held.learners.is_empty();
+    for held in table.partitions.iter_mut().filter(has_copies).map(Arc::make_mut) {
+        let forks = held.eligible.iter().map(|eligible| eligible.shared_until);
+        held.past.inherited = forks.filter(|&last| last != Sequence::MAX).max().unwrap_or_default();
+        held.past.forks = vec![Fork { epoch: held.epoch, last: Sequence(0) }];
     }
+}
 
-    /// Whether some eligible replicas of `held` may lack committed records that no listed learner has. Below level 5, a replica
-    /// stayed eligible when the learner with those records became in sync. That takes three copies per write, and only the replica
-    /// that left last is then a safe base.
-    pub fn may_mislead_recovery(&self, held: &Assignment) -> bool {
-        let may_be_earlier: bool = held.past.forks.first().is_some_and(|fork| fork.last == Sequence(0));
-        let have_directories: bool = held.eligible.iter().any(|eligible| self.has_store(eligible.node));
-        may_be_earlier && have_directories && held.eligible.len() > 1 && self.replicas_needed() > 2
-    }
+/// Whether some eligible replicas of `held` may lack committed records that no listed learner has. Below level 5, a replica
+/// stayed eligible when the learner with those records became in sync. That takes three copies per write, and only the replica
+/// that left last is then a safe base.
+pub fn may_mislead_recovery(table: &Table, held: &Assignment) -> bool {
+    let may_be_earlier: bool = held.past.forks.first().is_some_and(|fork| fork.last == Sequence(0));
+    let have_directories: bool = held.eligible.iter().any(|eligible| table.has_store(eligible.node));
+    may_be_earlier && have_directories && held.eligible.len() > 1 && table.replicas_needed() > 2
 }

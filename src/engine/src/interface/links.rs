@@ -117,7 +117,7 @@ impl Engine {
 
     /// Records that the node at `quic` [is older](super::EngineView::is_older), or has refused this build as too new.
     pub fn met_older(&mut self, now: Now, quic: SocketAddr) {
-        self.node.met_older(now, quic);
+        self.node.older_peer.record(now, quic);
     }
 
     /// Records the newest level that `peer` supports, according to its hello. Call this before [`Engine::link_up`].

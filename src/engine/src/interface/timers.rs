@@ -7,7 +7,7 @@
 use super::Engine;
 use crate::context::Deadline;
 use crate::lane::{Lane, Lanes, Survey};
-use crate::node::{Node, detect_failures, update_link_health};
+use crate::node::{Node, detect_failures, exit_for_older_peer, update_link_health};
 use ringdove_core::mutants::Mutant;
 use ringdove_core::time::Now;
 
@@ -173,7 +173,7 @@ impl Engine {
         node.tick_quorum(now);
         update_link_health(node);
         node.update_paces();
-        node.tick_older_peer(now);
+        exit_for_older_peer(node, now);
         node.tick_recovery(now);
         node.tick_joining();
         if !self.lanes.has_busy()

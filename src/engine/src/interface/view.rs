@@ -213,7 +213,11 @@ impl<'a> EngineView<'a> {
     /// Whether a peer that supports these levels may belong to a cluster that is too old for this build. The driver must then refuse
     /// the link, and call [`Engine::met_older`](super::Engine::met_older).
     pub fn is_older(&self, level_min: Level, level_max: Level) -> bool {
-        self.node.is_older(level_min, level_max)
+        crate::node::OlderPeer::is_one(
+            level_min,
+            level_max,
+            self.node.recovery.stored_table().map(|it| &**it),
+        )
     }
     /// The newest level that this node supports.
     pub fn level_max(&self) -> Level {

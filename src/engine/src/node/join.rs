@@ -706,7 +706,7 @@ impl Node {
         let step = self.joining.evaluate_seeds(&self.cx, &self.directories, own, seeds);
         if let BootstrapStep::Form { needed } = step
             && !self.departure.is_requested()
-            && self.older_peer.is_none()
+            && !self.older_peer.exists()
             // Wait for the peers' clock readings, because a new cluster starts with the time of the majority.
             && !self.clock.time.awaits_answers(now.mono_us)
             && self.cx.view.table.incarnation.0 == 0
@@ -764,7 +764,7 @@ impl Node {
             }
             cx.queues.pull_table(node);
         }
-        older.into_iter().for_each(|quic| self.met_older(self.cx.view.now, quic));
+        older.into_iter().for_each(|quic| self.older_peer.record(self.cx.view.now, quic));
     }
 
     /// Reports to the controller which members have switched to another cluster: they are alive, but never answer

@@ -5,52 +5,49 @@
 
 use super::{Node, Output};
 use ringdove_core::ids::Level;
+use ringdove_core::table::Table;
 use ringdove_core::time::Now;
 use std::net::SocketAddr;
 
 /// How long a node waits for a peer with a current partition table before it exits. Members dial a lost peer every 3 s.
 const CURRENT_PEER_WAIT_US: u64 = 3_500_000;
 
-/// A peer that belongs to an older cluster, or may do so.
-#[derive(Clone, Copy, Debug)]
-pub(crate) struct OlderPeer {
-    quic: SocketAddr,
-    met_us: u64,
-}
+/// The first peer that this node has found to be older, with the time. While there is one, the node forms and continues no cluster.
+#[derive(Debug, Default)]
+pub(crate) struct OlderPeer(Option<(SocketAddr, u64)>);
 
-impl Node {
+impl OlderPeer {
     /// Whether a peer that supports the levels from `level_min` to `level_max` must be refused as older. A node that has yet to
-    /// migrate its directory also refuses the previous release, because it would raise the level under running nodes.
-    pub(crate) fn is_older(&self, level_min: Level, level_max: Level) -> bool {
-        let oldest: Level = Level::OLDEST;
-        let must_migrate: bool = self.recovery.stored_table().is_some_and(|table| table.level < oldest);
-        level_max < oldest || (must_migrate && level_min < oldest)
+    /// migrate its `stored` table also refuses the previous release, because it would raise the level under running nodes.
+    pub(crate) fn is_one(level_min: Level, level_max: Level, stored: Option<&Table>) -> bool {
+        let must_migrate: bool = stored.is_some_and(|table| table.level < Level::OLDEST);
+        level_max < Level::OLDEST || (must_migrate && level_min < Level::OLDEST)
     }
 
     /// Records that the node at `quic` is older.
-    pub(crate) fn met_older(&mut self, now: Now, quic: SocketAddr) {
-        if !self.knows_current_table() {
-            self.older_peer.get_or_insert(OlderPeer { quic, met_us: now.mono_us });
-        }
+    pub(crate) fn record(&mut self, now: Now, quic: SocketAddr) {
+        self.0.get_or_insert((quic, now.mono_us));
     }
 
-    /// Ends this process if it has met an older peer, and no current table has appeared since.
-    pub(crate) fn tick_older_peer(&mut self, now: Now) {
-        let Some(OlderPeer { quic, met_us }) = self.older_peer else { return };
-        if self.knows_current_table() {
-            self.older_peer = None;
-        } else if now.mono_us >= met_us + CURRENT_PEER_WAIT_US {
-            self.cx.queues.emit(Output::OlderCluster(quic));
-        }
+    pub(super) fn exists(&self) -> bool {
+        self.0.is_some()
     }
+}
 
-    /// Whether this node or a linked one has a partition table that needs no migration, in memory or in its directory.
-    fn knows_current_table(&self) -> bool {
-        let (peers, oldest) = (&self.cx.peers, Level::OLDEST);
-        let own = self.recovery.former_table(&self.cx.view);
-        let stored = self.directories.linked(peers).filter_map(|(_, other)| other.store);
-        let running = peers.links().filter_map(|(node, _)| self.joining.level_of(peers.cluster_of(node)?));
-        (own.incarnation.0 != 0 && own.level >= oldest)
-            || stored.map(|store| store.level).chain(running).any(|level| level >= oldest)
+/// Ends this process if it has met an older peer, and no current table has appeared since.
+pub(crate) fn exit_for_older_peer(node: &mut Node, now: Now) {
+    let Some((quic, met_us)) = node.older_peer.0 else { return };
+    if knows_current_table(node) {
+        node.older_peer.0 = None;
+    } else if now.mono_us >= met_us + CURRENT_PEER_WAIT_US {
+        node.cx.queues.emit(Output::OlderCluster(quic));
     }
+}
+
+/// Whether this node or a linked one has a partition table that needs no migration, in memory or in its directory.
+fn knows_current_table(Node { cx, recovery, directories, joining, .. }: &Node) -> bool {
+    let own = Some(recovery.former_table(&cx.view)).filter(|table| table.incarnation.0 != 0);
+    let stored = directories.linked(&cx.peers).filter_map(|(_, other)| Some(other.store?.level));
+    let running = cx.peers.links().filter_map(|(node, _)| joining.level_of(cx.peers.cluster_of(node)?));
+    own.map(|table| table.level).into_iter().chain(stored).chain(running).any(|level| level >= Level::OLDEST)
 }

@@ -333,7 +333,7 @@ impl Node {
             }
         }
         // Each step may enable the next.
-        while self.older_peer.is_none()
+        while !self.older_peer.exists()
             && let Some(phase) = self.next_phase(now)
         {
             self.recovery.set_phase(phase);

@@ -253,8 +253,9 @@ impl Node {
     /// Prepares for `table`, which is about to be installed.
     pub(crate) fn prepare_for_table(&mut self, table: &Table) {
         self.joining.record_table(table);
-        if self.cx.view.table.incarnation.0 == 0 {
-            // Join the members' gossip, because until now this node may have gossiped with another cluster.
+        if self.cx.view.table.incarnation != table.incarnation {
+            // Join the members' gossip, because until now this node may have gossiped with another cluster, and the members may have
+            // forgotten it.
             let mut linked: Vec<NodeId> =
                 table.members.keys().copied().filter(|&node| self.cx.peers.linked(node)).collect();
             if self.contact.is_crowd() {

@@ -245,7 +245,7 @@ fn each_type_matches_its_description() {
             );
         });
         if level > Level::OLDEST {
-            with_keyspace(Level(level.0 - 1), |keys| {
+            with_keyspace(Level::OLDEST, |keys| {
                 run_all(keys, &sample.creation());
                 assert!(
                     keys.look(key_ref(key)).is_none_or(|it| it.value.kind() != kind),

@@ -237,7 +237,8 @@ fn an_accepted_loss_recovers_the_best_remaining_replica() {
     let exposed = alone(&stage.cluster);
     assert!(!exposed.is_empty());
     stage.cluster.crash(dies);
-    // The learners' records are lost as well.
+    // The learners' records are lost as well, once the last frames have arrived.
+    stage.cluster.run(100_000);
     let learners: Vec<NodeId> =
         stage.nodes.iter().copied().filter(|&node| node != away && node != dies).collect();
     for node in learners {

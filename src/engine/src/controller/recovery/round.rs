@@ -29,7 +29,7 @@ use ringdove_core::ids::{Epoch, NodeId, PartitionId, Sequence};
 use ringdove_core::mutants::Mutant;
 use ringdove_core::small_map::SmallMap;
 use ringdove_core::sort;
-use ringdove_core::table::{Assignment, Basis, Table, TableChange};
+use ringdove_core::table::{Assignment, Basis, Table, TableChange, earlier};
 use ringdove_core::time::Now;
 use std::collections::BTreeSet;
 
@@ -260,7 +260,7 @@ impl RecoveryRound {
         let is_complete = |base: &Candidate| self.reach(offline, *base).0 >= learned.max(base.needed);
         let are_back: bool = assignment.eligible.iter().all(|it| offline.holder(it.node).is_some_and(counts));
         match bases.into_iter().rfind(is_complete) {
-            Some(base) if are_back || !offline.table.may_mislead_recovery(assignment) => {
+            Some(base) if are_back || !earlier::may_mislead_recovery(offline.table, assignment) => {
                 self.reach(offline, base).1
             }
             // A member that is down may come back with a better replica.

@@ -121,7 +121,7 @@ fn an_import_changes_no_key_while_its_source_is_an_incomplete_standby() {
 fn a_starting_import_overrides_a_late_import_but_not_an_operator() {
     for is_opened in [false, true] {
         let mut stage = small(16);
-        stage.import.withholds = |request| matches!(request, Request::Change(Change::Role(_)));
+        stage.import.withholds = |request| matches!(request, Request::Change(Change::Claim(_)));
         stage.import.options.replaces = true;
         stage.import.start();
         stage.pass(1_000);
