@@ -4,7 +4,6 @@
 
 mod program;
 
-use ringdove_core::ids::Level;
 use ringdove_sim::lone_node::{Node, append, connect};
 use ringdove_testkit::tools;
 use std::hint::black_box;

@@ -71,7 +71,20 @@ impl Level {
             "the node at {peer} runs an earlier version, in a cluster that is not known to have reached level {oldest}, which \
              ringdove {} needs. Upgrade that cluster node by node to {PREVIOUS_RELEASE}, without --hold-level, until `ringdove \
              status` shows level {oldest}. If all its nodes have data directories, you can instead stop them all, and then start \
-             this version",
+             this version. If that cluster is at level {oldest} already, only the data directory of this node is older: start this \
+             node once with {PREVIOUS_RELEASE}",
+            env!("CARGO_PKG_VERSION"),
+        )
+    }
+
+    /// Why there is no link to the node at `peer`, which supports no level from [`Level::OLDEST`] on. `level_max` is its newest level,
+    /// if that is known.
+    pub fn older_node(peer: SocketAddr, level_max: Option<Level>) -> String {
+        let supports: String =
+            level_max.map_or(String::new(), |max| format!(" and supports level {max} at most"));
+        format!(
+            "the node at {peer} runs a version before {PREVIOUS_RELEASE}{supports}, so it cannot be in a cluster with ringdove {}. \
+             If that node is a forgotten process, stop it",
             env!("CARGO_PKG_VERSION"),
         )
     }

@@ -2,8 +2,14 @@
 
 use super::Engine;
 use crate::journal::Item;
+use crate::lane::Lanes;
 use crate::partition::Partition;
 use ringdove_core::table::Table;
+
+/// Whether a replica in the lanes may have received a record.
+pub(super) fn has_records(lanes: &Lanes) -> bool {
+    lanes.has_busy() || !lanes.iter().all(Partition::is_blank)
+}
 
 impl Engine {
     pub(super) fn tick_rivals(&mut self) {
@@ -11,8 +17,7 @@ impl Engine {
             return;
         }
         // The engine keeps the lanes from this check until the end of the input, so no write can run in between.
-        let has_records = self.lanes.has_busy()
-            || !self.lanes.iter().all(Partition::is_blank)
+        let has_records = has_records(&self.lanes)
             || self.journal_state.replay.as_ref().is_some_and(|replay| !replay.is_blank());
         let Some(seed) = self.node.tick_rivals(has_records) else { return };
         let Some(former) = self.node.established_table().filter(|_| !self.lanes.has_busy()).cloned() else {

@@ -5,6 +5,7 @@
 //! between idle nodes. A node with many links also ticks less often while only the cluster's membership keeps it busy.
 
 use super::Engine;
+use super::rivals::has_records;
 use crate::context::Deadline;
 use crate::lane::{Lane, Lanes, Survey};
 use crate::node::{Node, detect_failures, exit_for_older_peer, update_link_health};
@@ -173,7 +174,7 @@ impl Engine {
         node.tick_quorum(now);
         update_link_health(node);
         node.update_paces();
-        exit_for_older_peer(node, now);
+        exit_for_older_peer(node, now, || has_records(&self.lanes));
         node.tick_recovery(now);
         node.tick_joining();
         if !self.lanes.has_busy()

@@ -34,10 +34,14 @@ impl OlderPeer {
     }
 }
 
-/// Ends this process if it has met an older peer, and no current table has appeared since.
-pub(crate) fn exit_for_older_peer(node: &mut Node, now: Now) {
+/// Ends this process if it has met an older peer, and no current table has appeared since. `has_records` tells whether any replica of
+/// this node has ever received a record.
+pub(crate) fn exit_for_older_peer(node: &mut Node, now: Now, has_records: impl FnOnce() -> bool) {
     let Some((quic, met_us)) = node.older_peer.0 else { return };
-    if knows_current_table(node) {
+    // A first node without seeds forms an empty cluster unless its former cluster dials it in time. The other nodes would join that
+    // cluster one by one when they are upgraded, and all data would be lost.
+    let has_formed_in_vain: bool = node.joining.may_be_sought(&node.cx.view) && !has_records();
+    if knows_current_table(node) && !has_formed_in_vain {
         node.older_peer.0 = None;
     } else if now.mono_us >= met_us + CURRENT_PEER_WAIT_US {
         node.cx.queues.emit(Output::OlderCluster(quic));

@@ -88,7 +88,8 @@ impl FromStr for Millis {
     fn from_str(text: &str) -> Result<Millis, String> {
         let text = cleaned(text);
         let shown = Quoted(text);
-        match humantime::parse_duration(text).map(|span| span.as_millis()) {
+        // The library would read `5M` as five months.
+        match humantime::parse_duration(&text.to_ascii_lowercase()).map(|span| span.as_millis()) {
             // Longer times are of no use, and calculations with them could overflow.
             Ok(3_200_000_000_001..) => Err(format!("{shown} is more than a century")),
             Ok(ms) => Ok(Millis(ms as u64)),
@@ -422,6 +423,7 @@ mod tests {
             ("1.0005s", 1_000),
             ("2m", 120_000),
             ("2min", 120_000),
+            ("2M", 120_000),
             ("1h", 3_600_000),
             ("1h30m", 5_400_000),
             ("0.5d", 43_200_000),

@@ -130,7 +130,11 @@ impl Links for NodeLinks {
             return self.core.inspect(|engine, _| engine.outdated(max, hello.incarnation));
         }
         self.met_older(hello.quic);
-        Some(if max < Level::OLDEST { Level::OLDEST.outdates(max) } else { Level::older_cluster(hello.quic) })
+        Some(if max < Level::OLDEST {
+            Level::older_node(hello.quic, Some(max))
+        } else {
+            Level::older_cluster(hello.quic)
+        })
     }
 
     fn met_older(&self, addr: SocketAddr) {

@@ -730,8 +730,12 @@ impl Shared {
                 match error {
                     DialError::Untrusted => self.note_refusal(RefusalKind::UntrustedOutbound, addr, &error),
                     DialError::Expired(_) => self.note_refusal(RefusalKind::Expired, addr, &error),
+                    // The peer's own words describe its cluster, of which this node is no member.
                     DialError::Version(ref reason) if !Level::outdates_this_build(reason) => {
-                        handler.met_older(addr)
+                        let error = DialError::Version(Level::older_node(addr, None));
+                        self.note_refusal(RefusalKind::Hello, addr, &error);
+                        handler.met_older(addr);
+                        return Err(error);
                     }
                     _ => {}
                 }

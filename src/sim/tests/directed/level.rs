@@ -198,6 +198,18 @@ fn a_node_that_only_finds_an_older_peer_exits_and_forms_no_cluster() {
     assert_eq!(cluster.nodes[&node].engine.view().table().incarnation.0, 0);
 }
 
+/// Regression: a supervisor restarted the upgraded first node, which formed an empty cluster before the old members dialled it.
+#[test]
+fn a_first_node_that_has_just_formed_an_empty_cluster_exits_for_an_older_peer() {
+    for has_data in [false, true] {
+        let mut cluster = empty_cluster(1, 2, Mutation::default());
+        let node = cluster.start_first(node_spec(0), true);
+        assert!(cluster.run_until(5 * SECOND_US, |cluster| cluster.engine(node).is_ready()));
+        cluster.write_keys(node, u64::from(has_data));
+        assert_eq!(survives_older_peer(&mut cluster, node), has_data);
+    }
+}
+
 #[test]
 fn a_forgotten_older_process_stops_no_restart_and_no_join() {
     let mut cluster = empty_cluster(2, 2, Mutation::default());

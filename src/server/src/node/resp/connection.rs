@@ -330,7 +330,9 @@ impl RespThread {
                 let _too_late = tokio::time::timeout_at(until, client.sink.wake.notified()).await;
             }
             // That wait may end at once in every round, as it does for a connection whose user has been deleted.
-            tokio::task::yield_now().await;
+            if client.sink.replies.is_empty() {
+                tokio::time::sleep(Duration::from_millis(1)).await;
+            }
             self.advance(client);
         }
     }
