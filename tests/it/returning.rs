@@ -150,7 +150,8 @@ fn a_node_with_a_damaged_directory_gets_everything_from_the_others() {
     cluster.has_all_copies();
     cluster.nodes[1].kill();
     let directory = cluster.directory(1);
-    let segment = directory.join("journal/000000000001.log");
+    // The first segment of a node with seeds ends when the node learns the level of its cluster.
+    let segment = directory.join("journal/000000000002.log");
     let file = fs::File::options().write(true).open(segment).expect("a segment");
     file.write_all_at(b"!", 20_000).expect("it is written");
     let said = refusal(&directory, &["--seed", &cluster.nodes[0].quic.to_string()]);

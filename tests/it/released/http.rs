@@ -171,7 +171,7 @@ fn optional_parts(found: &mut BTreeSet<String>, samples: &mut BTreeSet<String>) 
 
 /// The JSON fields and metrics of hot partitions and of long commands.
 fn parts_under_load(found: &mut BTreeSet<String>, samples: &mut BTreeSet<String>) {
-    let node = process::start(&["--enable-debug-command"]);
+    let node = process::start(&["--enable-debug-command", "--max-memory", "0"]);
     node.serve();
     let mut resp = Resp::connect(node.resp).expect("the node accepts");
     resp.words("SELECT 1").expect("a reply");

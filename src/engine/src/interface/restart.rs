@@ -65,7 +65,7 @@ pub struct Replay {
 #[derive(Debug)]
 #[must_use]
 pub struct ReadJournal {
-    /// The level that the journal records, or else the level at which this node would form a cluster.
+    /// The level that the journal records, or else the level that this node expects its cluster to have.
     pub level: Level,
     /// The number of keys, including those that have expired since they were written.
     pub keys: usize,
@@ -113,7 +113,10 @@ impl Replay {
     /// # Errors
     /// See [`Unusable`]. The node can't start with this journal.
     pub fn finish(self, engine: &mut Engine, findings: Findings) -> Result<ReadJournal, Unusable> {
-        let (first_level, mutation) = (engine.node.cx.first_level(), engine.config().mutation);
+        // A node with seeds may join a cluster of the previous release, which must be able to open every segment.
+        let first_level: Level =
+            if engine.node.joining.has_seeds() { Level::OLDEST } else { engine.node.cx.first_level() };
+        let mutation = engine.config().mutation;
         let holds_level: bool = engine.config().holds_level;
         let state: &ReplayState = engine.replay_state();
         if self.is_damaged && state.table.is_none() {
