@@ -97,7 +97,7 @@ pub struct EngineConfig {
     /// If a member with a data directory has been down for this long, its replicas are rebuilt on other nodes.
     pub rebuild_after_us: u64,
     /// Keeps the cluster at its current level (its set of protocol features), so that nodes can still be rolled back to
-    /// earlier builds.
+    /// the previous release.
     pub holds_level: bool,
     /// The level is raised once all members have supported the next level for this long. Until then, a node can be
     /// restarted with the earlier build.

@@ -48,7 +48,7 @@ fn mark_of(standby: ImportId) -> String {
 }
 
 impl CatalogChange {
-    /// The change that records whether the first copy of `standby` is complete. Marking it as incomplete requires level 6.
+    /// The change that records whether the first copy of `standby` is complete.
     pub fn first_copy(standby: ImportId, is_complete: bool) -> CatalogChange {
         CatalogChange::Configure(BTreeMap::from([(mark_of(standby), (!is_complete).then(String::new))]))
     }

@@ -9,7 +9,7 @@ use super::identity::GossipId;
 use super::roster::{Change, Roster};
 use super::suspicion::{Evidence, Suspicion, Verdict};
 use super::timers::Timers;
-use super::wire::{self, Body, Datagram, SWIM_BYTES_MAX};
+use super::wire::{self, Body, Datagram};
 use bytes::Bytes;
 use foca::{Foca, Identity, Member, Message, PostcardCodec, State, Timer};
 use rand::SeedableRng;
@@ -199,14 +199,6 @@ impl Membership {
             self.join(now, source);
         }
         match datagram.body {
-            // foca rejects messages that are larger than those it may send, but the first released build sends larger
-            // ones. Pass the header and the updates to foca separately.
-            Body::Swim { bytes, header_bytes, updates, .. } if bytes.len() > SWIM_BYTES_MAX => {
-                self.foca_call(now, |foca, effects| foca.handle_data(&bytes[..header_bytes], effects));
-                if self.roster.get(source.node).is_some_and(|entry| entry.is_active() && entry.id == source) {
-                    self.foca_call(now, |foca, effects| foca.apply_many(updates.into_iter(), true, effects));
-                }
-            }
             Body::Swim { bytes, .. } => {
                 self.foca_call(now, |foca, effects| foca.handle_data(bytes, effects));
             }

@@ -12,17 +12,15 @@ use bytes::{BufMut, Bytes, BytesMut};
 use foca::{Header, Member, Message};
 use ringdove_core::ids::Incarnation;
 
-/// The size of the largest accepted datagram. The first released build sends datagrams of up to this size.
-pub const DATAGRAM_BYTES_MAX: usize = 1_200;
-/// The size of the largest datagram that this node sends. A new link drops datagrams above 1,162 bytes until it has
+/// The size of the largest datagram. A new link drops datagrams above 1,162 bytes until it has
 /// discovered that the path allows larger ones.
-pub const SENT_BYTES_MAX: usize = 1_150;
+pub const DATAGRAM_BYTES_MAX: usize = 1_150;
 
 /// The format byte: a magic number in the high four bits, and the version in the low four bits.
 const FORMAT: u8 = 0xA1;
 const HEADER_BYTES: usize = 10;
 /// Bytes left for foca's message.
-pub(super) const SWIM_BYTES_MAX: usize = SENT_BYTES_MAX - HEADER_BYTES;
+pub(super) const SWIM_BYTES_MAX: usize = DATAGRAM_BYTES_MAX - HEADER_BYTES;
 
 /// A decoded, well-formed datagram.
 #[derive(Debug)]
@@ -38,8 +36,6 @@ pub(super) enum Body<'a> {
     Swim {
         /// The message as foca encoded it.
         bytes: &'a [u8],
-        /// The length of foca's header at the start of `bytes`.
-        header_bytes: usize,
         /// Sender, receiver and kind of message.
         header: Header<GossipId>,
         /// The membership updates that are piggybacked on the message.
@@ -76,7 +72,6 @@ impl Datagram<'_> {
 
 fn decode_swim(bytes: &[u8]) -> Option<Body<'_>> {
     let (header, rest) = postcard::take_from_bytes::<Header<GossipId>>(bytes).ok()?;
-    let header_bytes = bytes.len() - rest.len();
     let carries_updates =
         !matches!(header.message, Message::Announce | Message::TurnUndead | Message::Broadcast);
     let updates = match rest.split_first_chunk::<2>() {
@@ -87,7 +82,7 @@ fn decode_swim(bytes: &[u8]) -> Option<Body<'_>> {
         _ if rest.is_empty() => Vec::new(),
         _ => return None,
     };
-    Some(Body::Swim { bytes, header_bytes, header, updates })
+    Some(Body::Swim { bytes, header, updates })
 }
 
 fn decode_exchange(bytes: &[u8], answer_wanted: bool) -> Option<Body<'_>> {
@@ -107,7 +102,7 @@ fn decode_members(mut bytes: &[u8]) -> Option<Vec<Member<GossipId>>> {
 }
 
 fn envelope(incarnation: Incarnation, kind: u8) -> BytesMut {
-    let mut datagram = BytesMut::with_capacity(SENT_BYTES_MAX);
+    let mut datagram = BytesMut::with_capacity(DATAGRAM_BYTES_MAX);
     datagram.put_u8(FORMAT);
     datagram.put_u8(kind);
     datagram.put_u64_le(incarnation.0);
@@ -139,7 +134,7 @@ pub(super) fn encode_exchange<'m>(
     let mut datagram = begin(if answer_wanted { 1 } else { 2 });
     for member in members {
         let bytes = encoded(member);
-        if datagram.len() + bytes.len() > SENT_BYTES_MAX {
+        if datagram.len() + bytes.len() > DATAGRAM_BYTES_MAX {
             datagrams.push(std::mem::replace(&mut datagram, begin(2)).freeze());
         }
         datagram.put_slice(&bytes);
@@ -188,7 +183,7 @@ mod tests {
         assert!(datagrams.len() > 1);
         let mut arrived = Vec::new();
         for (i, bytes) in datagrams.iter().enumerate() {
-            assert!(bytes.len() <= SENT_BYTES_MAX);
+            assert!(bytes.len() <= DATAGRAM_BYTES_MAX);
             let datagram = Datagram::decode(bytes).expect("well-formed");
             assert_eq!(datagram.incarnation, Incarnation(7));
             let Body::Exchange { from, answer_wanted, members } = datagram.body else {

@@ -18,7 +18,7 @@
 //!   `offline` to report partitions that stay offline. `client_stream` bounds the memory of their streams.
 //! - [`reply_queue`]: queues replies and messages until a connection takes them.
 //! - `publications`: paces the delivery of messages that have many subscribers.
-//! - `surveys`: waits for the answers of other members, also for those of level 4.
+//! - `surveys`: waits for the answers of other members.
 //! - `direct`: runs the calls of an embedding program on the caller's thread.
 //! - [`maps`]: creates named maps.
 //! - [`admin`]: answers the admin server's requests. `data_directory` supplies the data directory's statistics.
