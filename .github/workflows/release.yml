@@ -14,7 +14,7 @@ jobs:
     timeout-minutes: 90
     container:
       # The version of Debian decides which glibc the program needs.
-      image: rust:1.95-bookworm
+      image: rust:1.100-bookworm
       # The script builds an image, and creates network namespaces.
       options: --privileged --init
     steps:

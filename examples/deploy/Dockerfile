@@ -1,5 +1,5 @@
 # docker build -f examples/deploy/Dockerfile -t ringdove .
-FROM rust:1.95-slim-trixie AS build
+FROM rust:1.100-slim-trixie AS build
 # The Lua interpreter is written in C++.
 RUN apt-get update && apt-get install --yes --no-install-recommends g++
 WORKDIR /src

@@ -73,7 +73,7 @@ fn a_pop_whose_reply_cannot_be_forwarded_takes_nothing() {
 #[test]
 fn the_longest_members_reach_a_new_replica_and_a_backup() {
     let _permits = busy_permits();
-    let members = [b'a', b'b'].map(|last| [vec![b'x'; VALUE_BYTES_MAX as usize - 1], vec![last]].concat());
+    let members = (*b"ab").map(|last| [vec![b'x'; VALUE_BYTES_MAX as usize - 1], vec![last]].concat());
     let connect = |cluster: &Cluster, index: usize| {
         let mut client: Resp = cluster.connect(index);
         client.set_timeout(Duration::from_secs(60)).unwrap();

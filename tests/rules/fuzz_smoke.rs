@@ -123,7 +123,7 @@ fn dump_payloads() {
 
 fn bytes_of(hex: &str) -> Vec<u8> {
     let digits: Vec<u32> = hex.chars().filter_map(|digit| digit.to_digit(16)).collect();
-    digits.chunks_exact(2).map(|pair| (pair[0] << 4 | pair[1]) as u8).collect()
+    digits.as_chunks::<2>().0.iter().map(|pair| (pair[0] << 4 | pair[1]) as u8).collect()
 }
 
 #[test]
@@ -402,10 +402,10 @@ fn entries_of_the_raft_log() {
         TableChange::DefineMap(MapDefinition { name: "m".into(), defaults: MapDefaults::default() }),
         TableChange::NewIncarnation(Incarnation(decoders::INCARNATION.0 + 1)),
     ];
-    let encoded = |change: &TableChange| postcard::to_stdvec(change).expect("plain fields");
+    let encoded = |change: &TableChange| postcard::to_vec(change).expect("plain fields");
     let mut seeds: Vec<_> = changes.iter().map(encoded).collect();
     seeds.push(changes.iter().flat_map(encoded).collect());
-    seeds.push(postcard::to_stdvec(&decoders::small_table()).expect("plain fields"));
+    seeds.push(postcard::to_vec(&decoders::small_table()).expect("plain fields"));
     smoke("table", 9, ROUNDS / 4, &seeds, decoders::table);
 }
 

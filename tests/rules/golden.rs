@@ -38,7 +38,7 @@ type Recoded = Option<(Vec<u8>, String)>;
 
 fn plain<T: DeserializeOwned + Serialize + Debug>(bytes: &[u8]) -> Recoded {
     let (value, _) = postcard::take_from_bytes::<T>(bytes).ok()?;
-    Some((postcard::to_stdvec(&value).ok()?, format!("{value:?}")))
+    Some((postcard::to_vec(&value).ok()?, format!("{value:?}")))
 }
 
 fn between_engines(bytes: &[u8]) -> Recoded {

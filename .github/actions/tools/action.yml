@@ -8,6 +8,9 @@ runs:
       shell: bash
     - run: rustup component add clippy llvm-tools rustfmt
       shell: bash
+    - uses: actions/setup-node@v5
+      with:
+        node-version-file: tests/clients/package.json
     - uses: mamba-org/setup-micromamba@v2
       with:
         init-shell: none

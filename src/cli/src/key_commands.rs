@@ -303,7 +303,7 @@ fn scan(at: &WithMap<ScanArgs>) -> Outcome {
             let [Reply::Bulk(next), keys] = page.as_slice() else {
                 return Err(Failure("unexpected reply to SCAN: expected a page of keys".to_owned()));
             };
-            print_reply(keys)?;
+            _ = print_reply(keys)?;
             if next == b"0" {
                 return Ok(ExitCode::SUCCESS);
             }

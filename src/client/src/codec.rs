@@ -211,7 +211,7 @@ impl<V: Serialize + DeserializeOwned> Codec<V> for Json {
 
 impl<V: Serialize + DeserializeOwned> Codec<V> for Postcard {
     fn encode<'a>(&self, value: &'a V) -> Result<Cow<'a, [u8]>, Error> {
-        postcard::to_stdvec(value).map(Cow::Owned).map_err(unencodable)
+        postcard::to_vec(value).map(Cow::Owned).map_err(unencodable)
     }
 
     #[inline]

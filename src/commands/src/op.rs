@@ -245,7 +245,7 @@ pub const OTHER_MAP: &str = "TRYAGAIN The database was swapped while the command
 /// without an allocation.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ReplyBytes {
-    bytes: SmallVec<[u8; 24]>,
+    bytes: SmallVec<u8, 24>,
     outcome: OpOutcome,
 }
 
@@ -259,7 +259,7 @@ impl ReplyBytes {
     /// Creates a reply from the answer of a local partition.
     #[inline(always)]
     pub fn from_slice(bytes: &[u8]) -> ReplyBytes {
-        ReplyBytes { bytes: SmallVec::from_slice(bytes), outcome: OpOutcome::Answered }
+        ReplyBytes { bytes: SmallVec::from(bytes), outcome: OpOutcome::Answered }
     }
 
     /// Creates a reply from the answer that another node has sent for a forwarded operation.
@@ -268,7 +268,7 @@ impl ReplyBytes {
         let is_forgotten =
             bytes.first() == Some(&b'-') && bytes.trim_ascii_end()[1..] == *FORGOTTEN.error.as_bytes();
         let outcome = if is_forgotten { FORGOTTEN.outcome } else { OpOutcome::Answered };
-        ReplyBytes { bytes: SmallVec::from_slice(bytes), outcome }
+        ReplyBytes { bytes: SmallVec::from(bytes), outcome }
     }
 
     /// Creates a reply with the given outcome.
@@ -284,7 +284,7 @@ impl ReplyBytes {
     /// Appends bytes to the reply.
     #[inline(always)]
     pub fn extend_from_slice(&mut self, bytes: &[u8]) {
-        self.bytes.extend_from_slice(bytes);
+        self.bytes.extend_from_slice_copy(bytes);
     }
 
     /// Reserves capacity for exactly this many more bytes.
@@ -312,8 +312,8 @@ impl From<Failure> for ReplyBytes {
     fn from(Failure { outcome, error }: Failure) -> ReplyBytes {
         let mut bytes = SmallVec::new();
         bytes.push(b'-');
-        bytes.extend_from_slice(error.as_bytes());
-        bytes.extend_from_slice(b"\r\n");
+        bytes.extend_from_slice_copy(error.as_bytes());
+        bytes.extend_from_slice_copy(b"\r\n");
         ReplyBytes { bytes, outcome }
     }
 }
@@ -413,7 +413,7 @@ impl OpenedOp<'_> {
     }
 }
 
-type Args<'a> = SmallVec<[&'a [u8]; 8]>;
+type Args<'a> = SmallVec<&'a [u8], 8>;
 
 impl OwnedOp {
     /// Encodes an operation. The encoding names the client's database instead of the map that currently stores that

@@ -320,6 +320,6 @@ fn setting_bytes(name: &str, value: &str) -> usize {
     OVERHEAD_BYTES + name.len() + value.len()
 }
 
-fn lower_case(name: &[u8]) -> SmallVec<[u8; 64]> {
+fn lower_case(name: &[u8]) -> SmallVec<u8, 64> {
     name.iter().map(u8::to_ascii_lowercase).collect()
 }

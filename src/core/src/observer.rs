@@ -134,7 +134,7 @@ impl Request {
 /// Encodes a request or a reply.
 pub fn encode<T: Serialize>(value: &T) -> Vec<u8> {
     // Writing plain data to memory has no way to fail.
-    postcard::to_stdvec(value).unwrap_or_default()
+    postcard::to_vec(value).unwrap_or_default()
 }
 
 /// Decodes a request or a reply; `None` if the bytes are malformed.

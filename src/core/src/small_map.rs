@@ -291,7 +291,7 @@ mod tests {
             steps in prop::collection::vec((0..5, 0..12u8, any::<u8>()), 0..30),
         ) {
             let mut tree: BTreeMap<u8, u8> = first.iter().copied().collect();
-            let mut map: SmallMap<u8, u8> = postcard::from_bytes(&postcard::to_stdvec(&first).unwrap()).unwrap();
+            let mut map: SmallMap<u8, u8> = postcard::from_bytes(&postcard::to_vec(&first).unwrap()).unwrap();
             prop_assert_eq!(&map, &first.iter().copied().collect());
             for (step, key, value) in steps {
                 match step {
@@ -310,7 +310,7 @@ mod tests {
                 prop_assert_eq!(map.get(&(value % 12)), tree.get(&(value % 12)));
             }
             prop_assert_eq!(format!("{map:?}"), format!("{tree:?}"));
-            prop_assert_eq!(postcard::to_stdvec(&map), postcard::to_stdvec(&tree));
+            prop_assert_eq!(postcard::to_vec(&map), postcard::to_vec(&tree));
         }
     }
 }

@@ -716,23 +716,8 @@ pub fn append(message: &Message<'_>, frame: &mut Vec<u8>) {
     if let Message::Records(records) = message {
         return records.encode(frame);
     }
-    struct Tail<'v>(&'v mut Vec<u8>);
-    impl postcard::ser_flavors::Flavor for Tail<'_> {
-        type Output = ();
-        fn try_push(&mut self, byte: u8) -> postcard::Result<()> {
-            self.0.push(byte);
-            Ok(())
-        }
-        fn try_extend(&mut self, bytes: &[u8]) -> postcard::Result<()> {
-            self.0.extend_from_slice(bytes);
-            Ok(())
-        }
-        fn finalize(self) -> postcard::Result<()> {
-            Ok(())
-        }
-    }
     // Writing to a Vec cannot fail, and every field has a known length.
-    let result = postcard::serialize_with_flavor(message, Tail(frame));
+    let result = postcard::to_extend(message, frame);
     debug_assert!(result.is_ok());
 }
 
@@ -742,12 +727,15 @@ pub fn open(frame: &[u8]) -> Option<(Incarnation, &[u8])> {
     Some((Incarnation(u64::from_le_bytes(*head)), rest))
 }
 
+/// Why a message cannot be decoded.
+pub type DecodeError = postcard::DeserializerError<postcard::UnexpectedEnd, std::convert::Infallible>;
+
 /// Decodes the next message of a frame, advancing `rest`.
 // With `#[inline]`, each crate that calls this function would compile the decoders of all messages again.
-pub fn next<'a>(rest: &mut &'a [u8]) -> Result<Message<'a>, postcard::Error> {
+pub fn next<'a>(rest: &mut &'a [u8]) -> Result<Message<'a>, DecodeError> {
     if let Some((&mark @ (Records::MARK | Records::MARK_GOES_ON), mut behind)) = rest.split_first() {
         let records = Records::decode(mark == Records::MARK_GOES_ON, &mut behind)
-            .map_err(|_| postcard::Error::DeserializeUnexpectedEnd)?;
+            .map_err(|_| <DecodeError as serde::de::Error>::custom("invalid records"))?;
         *rest = behind;
         return Ok(Message::Records(records));
     }

@@ -215,7 +215,7 @@ pub struct Peers {
     has_switches: bool,
     outgoing: VecDeque<(NodeId, Class, Bytes)>,
     /// Peers whose `PeerView` has changed since it was last copied to the lanes (the groups of partitions).
-    changed: SmallVec<[NodeId; 4]>,
+    changed: SmallVec<NodeId, 4>,
 }
 
 impl Peers {
@@ -491,7 +491,7 @@ impl Peers {
 
     /// Takes the changed peer views, so that each lane (group of partitions) can update its copy. The view is `None`
     /// for a peer that was removed.
-    pub fn take_changed_views(&mut self) -> SmallVec<[(NodeId, Option<PeerView>); 4]> {
+    pub fn take_changed_views(&mut self) -> SmallVec<(NodeId, Option<PeerView>), 4> {
         let peer_view = |node: NodeId| (node, self.peers.get(&node).map(Peer::peer_view));
         self.changed.drain(..).map(peer_view).collect()
     }

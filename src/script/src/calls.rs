@@ -88,7 +88,7 @@ impl Calls {
         if !self.collect_arguments(command).map_err(|cause| watchdog.abort(cause))? {
             return failure("ERR Lua redis lib command arguments must be strings or integers");
         }
-        let mut args = SmallVec::<[&[u8]; 16]>::new();
+        let mut args = SmallVec::<&[u8], 16>::new();
         args.extend([a, b, c, d, e, f].into_iter().map_while(|plain| Some(plain.as_ref()?.as_slice())));
         let mut start = 0;
         for &end in &self.ends {

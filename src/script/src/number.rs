@@ -52,13 +52,13 @@ fn write_simple(out: &mut Vec<u8>, value: f64, integer_max: u64) -> bool {
 
 /// Splits scientific notation into the significant digits and the exponent of the first digit. The end of `scratch` holds
 /// the text for a moment, which saves an allocation.
-fn split(scratch: &mut Vec<u8>, scientific: Arguments<'_>) -> (SmallVec<[u8; 24]>, i32) {
+fn split(scratch: &mut Vec<u8>, scientific: Arguments<'_>) -> (SmallVec<u8, 24>, i32) {
     let start = scratch.len();
     let _ = scratch.write_fmt(scientific);
     let text = str::from_utf8(&scratch[start..]).unwrap_or_default();
     let (mantissa, exponent) = text.rsplit_once('e').unwrap_or((text, "0"));
     let (mut digits, exponent) =
-        (SmallVec::from_slice(mantissa.trim_end_matches('0').as_bytes()), exponent.parse().unwrap_or(0));
+        (SmallVec::from(mantissa.trim_end_matches('0').as_bytes()), exponent.parse().unwrap_or(0));
     if digits.get(1) == Some(&b'.') {
         digits.remove(1);
     }

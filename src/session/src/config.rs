@@ -97,14 +97,15 @@ pub(crate) fn set(
         return Err(CommandError::Arity("config|set"));
     }
     let (mut names, mut distinct) = (Vec::new(), std::collections::BTreeSet::new());
-    for pair in args.chunks_exact(2) {
+    for pair in args.as_chunks::<2>().0 {
         let name = canonical_name(pair[0]);
         if !distinct.insert(name.clone()) {
             return Err(failed(&name, "duplicate parameter"));
         }
         names.push(name);
     }
-    let values: Vec<_> = args.chunks_exact(2).map(|pair| String::from_utf8_lossy(pair[1])).collect();
+    let values: Vec<_> =
+        args.as_chunks::<2>().0.iter().map(|pair| String::from_utf8_lossy(pair[1])).collect();
     let mut parameters = names.iter().map(String::as_str).zip(values.iter().map(|value| &**value)).collect();
     if let Some(count) = replicas_to_check(&mut parameters)?
         && count > cx.host.table().settings.replicas

@@ -121,7 +121,7 @@ pub struct Network {
 #[derive(Clone, Debug, Default)]
 struct Link {
     /// The numbers of the connections that neither node has closed. There are several for a moment after dials have crossed.
-    open: SmallVec<[u64; 2]>,
+    open: SmallVec<u64, 2>,
     /// The connection on which each node of the pair sends.
     used: [u64; 2],
     opened_us: u64,
@@ -235,7 +235,7 @@ impl Network {
             self.opened += 1;
         }
         let link: &mut Link = self.links.entry(pair(a, b)).or_insert(Link {
-            open: SmallVec::from_slice(&[self.opened]),
+            open: SmallVec::from(&[self.opened]),
             used: [self.opened; 2],
             opened_us: now_us,
             ..Link::default()
@@ -413,7 +413,7 @@ impl Network {
         from: NodeId,
         to: NodeId,
         class: Class,
-    ) -> SmallVec<[u64; 2]> {
+    ) -> SmallVec<u64, 2> {
         let mut arrivals = SmallVec::new();
         if !self.linked(from, to) || !self.reaches(from, to) || self.loses(random, from, to) {
             self.unordered_frames += u64::from(self.linked(from, to));

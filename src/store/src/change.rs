@@ -17,7 +17,7 @@ use smallvec::SmallVec;
 use std::ops::Range;
 
 /// Holds a small collection while it is changed. Only an element that makes the collection large can cause an allocation.
-type Buffer = SmallVec<[u8; 2 * LEAF_BYTES_MAX]>;
+type Buffer = SmallVec<u8, { 2 * LEAF_BYTES_MAX }>;
 
 /// A small collection after changes.
 struct Rewritten {
@@ -52,7 +52,7 @@ impl Rewritten {
             return Rewritten::of_large(elements, done, None);
         }
         let replaced_hash = old.map(|id| {
-            small.extend_from_slice(arena.view(id).value.bytes);
+            small.extend_from_slice_copy(arena.view(id).value.bytes);
             entry::value_hash(arena.bytes(id))
         });
         // The hash of a collection is a sum, so only the changed elements have to be hashed.
@@ -121,7 +121,7 @@ fn splice(buffer: &mut Buffer, range: Range<usize>, new: &[u8]) {
         buffer.truncate(buffer.len() - range.len());
     }
     if !new.is_empty() {
-        buffer.insert_from_slice(range.start, new);
+        buffer.insert_from_slice_copy(range.start, new);
     }
 }
 

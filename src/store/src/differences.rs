@@ -61,7 +61,7 @@ impl EntryView<'_> {
             copy_elements(self.value.bytes, out, |it| *order.read_key(it) >= *from && is_inside(it));
             return None;
         };
-        let (mut next, mut part): (SortKey, Vec<u8>) = (SortKey::from_slice(from), Vec::new());
+        let (mut next, mut part): (SortKey, Vec<u8>) = (SortKey::from(from), Vec::new());
         loop {
             part.clear();
             let (after, _) =

@@ -42,7 +42,7 @@ impl Order {
 }
 
 /// The key by which a large collection sorts an element: the element's name, or the hash of that name.
-pub type SortKey = SmallVec<[u8; 16]>;
+pub type SortKey = SmallVec<u8, 16>;
 
 /// The effect of changes to a collection.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]

@@ -57,7 +57,7 @@ impl IndexShape {
 #[repr(C)]
 pub(crate) struct Index {
     /// A partition with few entries has one segment. It is stored inline, which saves a memory access.
-    segments: SmallVec<[Segment; 1]>,
+    segments: SmallVec<Segment, 1>,
     /// Empty while there is at most one segment.
     directory: Vec<u32>,
     depth: u8,

@@ -291,11 +291,11 @@ impl Shard {
         arena: &Arena,
         hash: u64,
         wanted: impl Fn(&EntryView<'_>) -> bool,
-    ) -> Option<(MapId, SmallVec<[u8; 64]>, Version)> {
+    ) -> Option<(MapId, SmallVec<u8, 64>, Version)> {
         let mut found = None;
         self.with_hash(arena, hash, |entry| {
             if wanted(entry) {
-                found = Some((entry.map, SmallVec::from_slice(entry.key), entry.version));
+                found = Some((entry.map, SmallVec::from(entry.key), entry.version));
             }
         });
         found
@@ -362,7 +362,7 @@ impl Shard {
             let Some(segment) = self.index.segment_at(next as u32) else { break };
             let mut slots = segment.iter_from(next as u32).map(|(_, prefix, id)| (prefix, id));
             loop {
-                let ahead: SmallVec<[(u32, EntryId); PREFETCHED_MAX]> = slots
+                let ahead: SmallVec<(u32, EntryId), PREFETCHED_MAX> = slots
                     .by_ref()
                     .take(if only_keys { PREFETCHED_MAX } else { PREFETCHED_MAX / 2 })
                     .collect();

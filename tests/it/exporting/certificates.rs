@@ -60,7 +60,7 @@ fn a_listed_certificate_needs_its_own_key() {
     let [own, other] = [(); 2].map(|()| rcgen::generate_simple_self_signed([]).expect("a certificate"));
     let listed = tempfile::NamedTempFile::new().expect("a file");
     std::fs::write(&listed, own.cert.pem()).expect("it is written");
-    let provider = Arc::new(rustls::crypto::ring::default_provider());
+    let provider = ringdove_client::pki::provider();
     let key = PrivateKeyDer::Pkcs8(other.signing_key.serialize_der().into());
     let key = provider.key_provider.load_private_key(key).expect("a key");
     let identity = Arc::new(SingleCertAndKey::from(CertifiedKey::new(vec![own.cert.der().clone()], key)));

@@ -47,7 +47,7 @@ impl Relay {
                         || line.starts_with(b"local function exact");
                     let count_down = |left: usize| left.checked_sub(1);
                     if releases
-                        && release_breaks.fetch_update(Ordering::SeqCst, Ordering::SeqCst, count_down).is_ok()
+                        && release_breaks.try_update(Ordering::SeqCst, Ordering::SeqCst, count_down).is_ok()
                     {
                         return false;
                     }

@@ -22,7 +22,7 @@ pub fn connect(
         CertificateDer::from_pem_file(directory.join(files::CA_CERTIFICATE)).expect("an authority");
     let mut roots = rustls::RootCertStore::empty();
     roots.add(authority).expect("an authority");
-    let provider = Arc::new(rustls::crypto::ring::default_provider());
+    let provider = ringdove_client::pki::provider();
     let config = rustls::ClientConfig::builder_with_provider(provider)
         .with_protocol_versions(versions)
         .expect("versions of TLS")

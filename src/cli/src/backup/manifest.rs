@@ -68,7 +68,8 @@ fn parse(text: &str) -> Result<Vec<String>, String> {
     {
         let invalid = || format!("line {} is not a valid entry of a manifest", index + 1);
         let words = split(line).ok_or_else(invalid)?;
-        let value = |key: &str| words.chunks_exact(2).find(|pair| pair[0] == key).map(|pair| &pair[1]);
+        let value =
+            |key: &str| words.as_chunks::<2>().0.iter().find(|pair| pair[0] == key).map(|pair| &pair[1]);
         let name = value("file").filter(|name| !name.contains('/')).ok_or_else(invalid)?.clone();
         match value("type").map(String::as_str) {
             Some("b") if base.is_none() => base = Some(name),

@@ -1,6 +1,6 @@
 //! The load: keys, values, the mix of commands, and their number.
 
-use smallvec::{SmallVec, smallvec};
+use smallvec::SmallVec;
 use std::str::FromStr;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -49,11 +49,11 @@ pub struct Plan {
 
 impl Plan {
     /// The arguments of a command on a key, its name first.
-    pub fn words<'a>(&'a self, op: Op, key: &'a [u8]) -> SmallVec<[&'a [u8]; 5]> {
+    pub fn words<'a>(&'a self, op: Op, key: &'a [u8]) -> SmallVec<&'a [u8], 5> {
         match op {
-            Op::Get(_) => smallvec![&b"GET"[..], key],
+            Op::Get(_) => SmallVec::from([&b"GET"[..], key]),
             Op::Set(_) => {
-                let mut words: SmallVec<[&[u8]; 5]> = smallvec![&b"SET"[..], key, &self.value[..]];
+                let mut words: SmallVec<&[u8], 5> = SmallVec::from([&b"SET"[..], key, &self.value[..]]);
                 words.extend(self.ttl.iter().flat_map(|ttl| [&b"EX"[..], ttl.as_bytes()]));
                 words
             }
@@ -128,7 +128,7 @@ impl Budget {
         let take = |left: u64| Some(left - left.min(count.into()));
         // The closure never returns `None`, and both variants hold the number of commands that were left before the
         // update.
-        let (Ok(left) | Err(left)) = self.left.fetch_update(Ordering::Relaxed, Ordering::Relaxed, take);
+        let (Ok(left) | Err(left)) = self.left.try_update(Ordering::Relaxed, Ordering::Relaxed, take);
         (left.min(count.into()) as u32, left)
     }
 }

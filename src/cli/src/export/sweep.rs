@@ -43,7 +43,7 @@ impl Sweep {
     pub fn begin(purpose: Purpose, backlog: &mut Backlog) -> Sweep {
         let visit = Rc::new(Visit { writes: purpose == Purpose::Fill, rounded: Cell::new(0) });
         backlog.halvings = 0;
-        backlog.walking = Some(visit.clone()).filter(|_| purpose != Purpose::Patrol);
+        backlog.walking = (purpose != Purpose::Patrol).then(|| visit.clone());
         let maps =
             backlog.maps().into_iter().filter(|_| matches!(purpose, Purpose::Compare | Purpose::Patrol));
         Sweep {

@@ -108,8 +108,7 @@ pub fn connector(
         Some(path) => PemFile::read(path)?.certificates()?,
         None => rustls_native_certs::load_native_certs().certs,
     };
-    let (mut roots, provider) =
-        (rustls::RootCertStore::empty(), Arc::new(rustls::crypto::ring::default_provider()));
+    let (mut roots, provider) = (rustls::RootCertStore::empty(), ringdove_client::pki::provider());
     roots.add_parsable_certificates(listed.clone());
     let usual = WebPkiServerVerifier::builder_with_provider(roots.into(), provider.clone()).build();
     let usual =

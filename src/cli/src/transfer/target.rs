@@ -60,7 +60,7 @@ pub fn safe_bytes(limits: Limits) -> usize {
 }
 
 /// Accepts canonical commands whose keys share a slot.
-pub trait Sink {
+pub(crate) trait Sink {
     fn target(&mut self) -> &mut Target;
 
     /// Queues a write, and sends the queue if it is full.

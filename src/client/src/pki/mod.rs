@@ -23,7 +23,7 @@ pub use expiry::{Daily, Expiry, Reminder};
 pub use files::public_server_config;
 pub use pem::PemFile;
 pub use secret::{Secret, SecretError};
-pub use trust::{TlsError, Trust, peer_role};
+pub use trust::{TlsError, Trust, peer_role, provider};
 pub use watch::Watch;
 
 /// The name (SAN) in every node's certificate.

@@ -134,8 +134,7 @@ impl Trust {
         key: PrivateKeyDer<'static>,
     ) -> Result<Trust, TlsError> {
         let reset_key = derive(key.secret_der(), b"stateless reset");
-        let provider = rustls::crypto::ring::default_provider();
-        let key = CertifiedKey::from_der(chain, key, &provider)?;
+        let key = CertifiedKey::from_der(chain, key, &provider())?;
         let roots = roots_of(authorities)?;
         let role = acceptable_role(&roots, &key.cert)?;
         let valid_until = accepted_until(&roots, &key.cert);
@@ -317,8 +316,7 @@ impl Renewed {
     ) -> Result<(SystemTime, Arc<CertifiedKey>), TlsError> {
         let issued = authority.issue(role, name, now, VALIDITY)?;
         let key = PrivateKeyDer::Pkcs8(PrivatePkcs8KeyDer::from(issued.key.serialize_der()));
-        let provider = rustls::crypto::ring::default_provider();
-        let key = CertifiedKey::from_der(authority.chain_of(issued.certificate), key, &provider)?;
+        let key = CertifiedKey::from_der(authority.chain_of(issued.certificate), key, &provider())?;
         Ok((now, Arc::new(key)))
     }
 
@@ -404,6 +402,11 @@ fn client_verifier(roots: &Arc<RootCertStore>) -> Result<Arc<dyn ClientCertVerif
         .map_err(|error| TlsError::Authority(error.to_string()))
 }
 
-pub(super) fn provider() -> Arc<CryptoProvider> {
+/// The cryptography of every TLS and QUIC connection.
+#[expect(
+    deprecated,
+    reason = "ring has no post-quantum key exchange, and aws-lc-rs adds a large C library to every build"
+)]
+pub fn provider() -> Arc<CryptoProvider> {
     Arc::new(rustls::crypto::ring::default_provider())
 }

@@ -73,7 +73,7 @@ impl Hello {
 
     /// Encodes the hello with its length prefix.
     pub fn encode(&self) -> Vec<u8> {
-        with_length(&postcard::to_stdvec(self).unwrap_or_default())
+        with_length(&postcard::to_vec(self).unwrap_or_default())
     }
 
     /// Decodes a hello from the bytes that follow the length prefix. Ignores fields that later versions have appended.
@@ -137,11 +137,11 @@ impl Introduction {
 
     /// Encodes the introduction with its length prefix.
     pub fn encode(&self) -> Vec<u8> {
-        let mut body = postcard::to_stdvec(&self.hello).unwrap_or_default();
-        body.extend(postcard::to_stdvec(&(&self.cluster, self.serial)).unwrap_or_default());
+        let mut body = postcard::to_vec(&self.hello).unwrap_or_default();
+        body.extend(postcard::to_vec(&(&self.cluster, self.serial)).unwrap_or_default());
         // A further field would need an absent login to be written too.
         if self.login.is_some() {
-            body.extend(postcard::to_stdvec(&self.login).unwrap_or_default());
+            body.extend(postcard::to_vec(&self.login).unwrap_or_default());
         }
         with_length(&body)
     }

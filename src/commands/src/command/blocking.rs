@@ -183,7 +183,7 @@ pub fn is_pop(spec: &CommandSpec) -> bool {
 }
 
 /// The [hashes](KeyRef::hash) of the keys that a blocking command waits for, each with what the command awaits there.
-pub fn awaited(spec: &CommandSpec, map: MapId, args: &[&[u8]]) -> SmallVec<[(u64, Awaited); 1]> {
+pub fn awaited(spec: &CommandSpec, map: MapId, args: &[&[u8]]) -> SmallVec<(u64, Awaited), 1> {
     let Some(Blocking { keys, until, .. }) = spec.blocking else { return SmallVec::new() };
     let count = match keys {
         AwaitedKeys::All => usize::MAX,

@@ -65,7 +65,7 @@ fn cached_scripts_are_evicted_first_then_the_oldest_and_libraries_never() {
     );
     change(table, LoadScript(script(7, SOURCE_BYTES_MAX)));
     assert_eq!((scripts(table), table.catalog.libraries().count()), (vec![7], 3));
-    assert!(postcard::to_stdvec(&table.catalog).unwrap().len() <= table.catalog.bytes());
+    assert!(postcard::to_vec(&table.catalog).unwrap().len() <= table.catalog.bytes());
 }
 
 #[test]
@@ -122,7 +122,7 @@ fn a_delta_rebuilds_the_catalog_exactly_or_fails() {
 #[test]
 fn a_damaged_catalog_is_refused_or_stays_usable() {
     let catalog = &history()[16];
-    let bytes = postcard::to_stdvec(catalog).unwrap();
+    let bytes = postcard::to_vec(catalog).unwrap();
     assert_eq!(&postcard::from_bytes::<Catalog>(&bytes).unwrap(), catalog);
     for (at, byte) in (0..bytes.len()).flat_map(|at| [0, 1, 0x7F, 0xFF].map(|byte| (at, byte))) {
         let mut damaged = bytes.clone();

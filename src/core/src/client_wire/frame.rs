@@ -47,7 +47,7 @@ const MAY_HAVE_MISSED: u8 = 22;
 const NO_PARTITION: u16 = u16::MAX;
 
 /// The arguments of a command, borrowed from the frame.
-pub type Args<'a> = SmallVec<[&'a [u8]; 8]>;
+pub type Args<'a> = SmallVec<&'a [u8], 8>;
 
 /// The fields of a request, except its arguments.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -94,7 +94,7 @@ impl ClusterView {
     /// Encodes the view.
     pub fn encode(&self) -> Vec<u8> {
         // Writing plain numbers and addresses to memory has no way to fail.
-        let mut bytes: Vec<u8> = postcard::to_stdvec(self).unwrap_or_default();
+        let mut bytes: Vec<u8> = postcard::to_vec(self).unwrap_or_default();
         bytes.extend(self.nearby.iter().flat_map(|index| index.to_le_bytes()));
         bytes
     }

@@ -69,7 +69,7 @@ struct LongReplies {
 
 /// A kept reply; most are a few bytes. Empty if only the fact that the request ran is known: no
 /// real reply is empty.
-type Reply = SmallVec<[u8; 16]>;
+type Reply = SmallVec<u8, 16>;
 
 impl Ledger {
     /// An empty ledger. Long replies may take three quarters of its memory.
@@ -246,7 +246,7 @@ impl Ledger {
     pub(super) fn replace(&mut self, client: ClientId, request: u64, reply: &[u8]) {
         if let Some(kept) = reply_of(&mut self.clients, client, request).filter(|kept| !kept.is_empty()) {
             self.bytes = self.bytes - kept.len() + reply.len();
-            *kept = Reply::from_slice(reply);
+            *kept = Reply::from(reply);
         }
     }
 
@@ -417,11 +417,11 @@ impl Window {
         let mut taken = reply.len() as isize;
         match self.find(update.request) {
             Ok(at) if matches!(&self.ran[at].1[..], [] | RETURNED) => {
-                taken -= std::mem::replace(&mut self.ran[at].1, Reply::from_slice(reply)).len() as isize;
+                taken -= std::mem::replace(&mut self.ran[at].1, Reply::from(reply)).len() as isize;
             }
             Ok(_) => taken = 0,
             Err(at) => {
-                let entry = (update.request, Reply::from_slice(reply));
+                let entry = (update.request, Reply::from(reply));
                 if at == self.ran.len() {
                     self.ran.push_back(entry)
                 } else {

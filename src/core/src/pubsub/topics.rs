@@ -112,9 +112,11 @@ impl Topics {
 
     /// Encodes the counts of these topics for [`Topics::with_counts`].
     pub fn encode<'a>(&self, topics: impl IntoIterator<Item = &'a Topic>) -> Vec<u8> {
-        topics.into_iter().fold(Vec::new(), |out, topic| {
-            postcard::to_extend(&(topic, self.get(topic)), out).expect("a vector can grow")
-        })
+        let mut out: Vec<u8> = Vec::new();
+        for topic in topics {
+            postcard::to_extend(&(topic, self.get(topic)), &mut out).expect("a vector can grow");
+        }
+        out
     }
 
     /// Returns these topics with the encoded counts in place of the present ones.

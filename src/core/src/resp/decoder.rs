@@ -203,7 +203,7 @@ pub struct Decoder {
     position: usize,
     /// The number of arguments still to come after those in `spans`.
     missing: usize,
-    spans: SmallVec<[Span; 8]>,
+    spans: SmallVec<Span, 8>,
     /// Large arguments that were received into their own allocations instead of the buffer.
     large: Vec<LargeValue>,
     /// The total size of the values in `large`, in bytes.
@@ -364,13 +364,13 @@ impl Decoder {
     }
 
     /// The arguments of the command that [`Decoder::decode`] just completed at the front of `buffer`.
-    pub fn args<'a>(&'a self, buffer: &'a [u8]) -> SmallVec<[&'a [u8]; 8]> {
+    pub fn args<'a>(&'a self, buffer: &'a [u8]) -> SmallVec<&'a [u8], 8> {
         self.first_args(buffer, usize::MAX)
     }
 
     /// Up to `count` of the [arguments](Decoder::args) that have arrived. The command may be incomplete.
     #[inline]
-    pub fn first_args<'a>(&'a self, buffer: &'a [u8], count: usize) -> SmallVec<[&'a [u8]; 8]> {
+    pub fn first_args<'a>(&'a self, buffer: &'a [u8], count: usize) -> SmallVec<&'a [u8], 8> {
         let source = if self.is_inline { &self.unquoted[..] } else { buffer };
         let arg = |span: &Span| match *span {
             Span { start: IS_LARGE, end } => self.large.get(end).map_or(&[][..], |value| value.bytes()),

@@ -229,18 +229,18 @@ mod tests {
     #[test]
     fn a_table_keeps_its_level() {
         for level in (Level(2).0..=Level::NEWEST.0).map(Level) {
-            let mut bytes = postcard::to_stdvec(&table(level)).unwrap();
+            let mut bytes = postcard::to_vec(&table(level)).unwrap();
             bytes.push(42);
             assert_eq!(postcard::take_from_bytes::<Table>(&bytes).unwrap(), (table(level), &[42][..]));
         }
         let nothing = Table::new(Incarnation(0), table(Level(2)).settings);
-        let bytes = postcard::to_stdvec(&nothing).unwrap();
+        let bytes = postcard::to_vec(&nothing).unwrap();
         assert_eq!(postcard::from_bytes::<Table>(&bytes).unwrap(), nothing);
     }
 
     #[test]
     fn a_table_of_a_later_build_is_refused() {
-        let bytes = postcard::to_stdvec(&table(Level::NEWEST.next())).unwrap();
+        let bytes = postcard::to_vec(&table(Level::NEWEST.next())).unwrap();
         assert!(postcard::from_bytes::<Table>(&bytes).is_err());
     }
 }

@@ -377,7 +377,7 @@ mod tests {
             let (old, new) = (&before.partitions[0], &table.partitions[0]);
             let is_kept = |node| new.copies().any(|other| other == node);
             assert!(new.isr.len() >= 2 || old.copies().all(is_kept), "{change:?} turns {old:?} into {new:?}");
-            let bytes = postcard::to_stdvec(&table).unwrap();
+            let bytes = postcard::to_vec(&table).unwrap();
             assert_eq!(postcard::from_bytes::<Table>(&bytes).unwrap(), table);
             if depth > 1 {
                 explore(&table, depth - 1);

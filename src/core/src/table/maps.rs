@@ -301,7 +301,7 @@ mod tests {
         }
         assert!((0..16).all(|number| MapId::of_database(number).slot().is_none()));
         assert!([MapId::TRANSACTIONS, MapId::DEADLINES].iter().all(|map| map.slot().is_none()));
-        assert_eq!(postcard::from_bytes::<Table>(&postcard::to_stdvec(&table).unwrap()).unwrap(), table);
+        assert_eq!(postcard::from_bytes::<Table>(&postcard::to_vec(&table).unwrap()).unwrap(), table);
     }
 
     #[test]

@@ -46,11 +46,11 @@ pub struct NodeView {
     /// Since when the members have had the chance to answer: the set of live members has not changed, and this node has run.
     pub listening_since_us: u64,
     /// The other nodes whose memory is full.
-    pub full: SmallVec<[NodeId; 4]>,
+    pub full: SmallVec<NodeId, 4>,
     /// While the cluster is read-only, the other nodes that exceed their memory limits, each with its usage and its limit.
     pub overfull: Vec<(NodeId, u64, u64)>,
     /// The databases on this node that would not fit on any other node.
-    pub outgrown: SmallVec<[MapId; 2]>,
+    pub outgrown: SmallVec<MapId, 2>,
     /// The node ids of the processes that used this node's data directory before the current one. All of them have
     /// ended.
     pub processes: Arc<[NodeId]>,
@@ -63,7 +63,7 @@ pub struct NodeView {
     /// The size of the largest write that still fits on the data directory's disk, or `None` if any write fits.
     pub disk_free_bytes: Option<u64>,
     /// The other nodes whose disks are full, each with the time at which its report expires unless it is repeated.
-    pub full_disks: SmallVec<[(NodeId, u64); 2]>,
+    pub full_disks: SmallVec<(NodeId, u64), 2>,
     /// True if a write may be refused because a peer's memory is full, a database is too large, or a disk is short of
     /// space.
     pub is_tight: bool,

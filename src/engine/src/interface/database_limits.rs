@@ -23,7 +23,7 @@ pub(crate) struct PrimaryDatabase {
 #[derive(Debug, Default)]
 pub(crate) struct Databases {
     /// The databases for which a size warning has been logged.
-    warned: SmallVec<[MapId; 2]>,
+    warned: SmallVec<MapId, 2>,
     /// When the databases are measured next.
     due_us: u64,
     /// The partition that is about to outgrow this node, whatever it contains.

@@ -105,7 +105,7 @@ impl Engine {
             view.is_full(bytes - freed as u64, bytes_max, ceiling)
         };
         let full = self.node.cx.peers.iter().filter(|(node, peer)| stays_full(*node, peer.load));
-        let full: SmallVec<[NodeId; 4]> = full.map(|(node, _)| node).collect();
+        let full: SmallVec<NodeId, 4> = full.map(|(node, _)| node).collect();
         let loads =
             self.node.cx.peers.iter().map(|(node, peer)| (node, peer.load.bytes, peer.load.bytes_max));
         let overfull: Vec<(NodeId, u64, u64)> = loads

@@ -214,7 +214,7 @@ impl Engine {
 fn decode_ahead<'a>(
     rest: &mut &'a [u8],
     ahead: &mut ArrayVec<Message<'a>, AHEAD_MAX>,
-) -> Result<(), postcard::Error> {
+) -> Result<(), message::DecodeError> {
     while !ahead.is_full() && !rest.is_empty() {
         let message = message::next(rest)?;
         let is_hot = matches!(

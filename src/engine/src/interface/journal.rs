@@ -46,7 +46,7 @@ impl<'a> JournalHandle<'a> {
     fn write_table_ahead(&mut self, table: &Table, since: TableVersion) {
         if let Some(journal) = self.lanes.journal_ahead()
             && table.incarnation.0 != 0
-            && let Ok(table) = tables::encode(table, since)
+            && let Some(table) = tables::encode(table, since)
         {
             journal.push(&Item::Table { node: self.node.cx.view.me, table: &table });
         }

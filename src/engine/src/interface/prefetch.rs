@@ -33,7 +33,7 @@ impl EngineView<'_> {
     /// As [`EngineView::prefetch`], for those records and forwarded operations of a frame's next messages that the engine handles
     /// itself.
     pub(super) fn prefetch_keys_of(&self, messages: &[Message<'_>], has_records: bool, has_operations: bool) {
-        let mut keys: SmallVec<[(PartitionId, u64); AHEAD_MAX]> = SmallVec::new();
+        let mut keys: SmallVec<(PartitionId, u64), AHEAD_MAX> = SmallVec::new();
         let mut writes = false;
         for message in messages {
             match *message {

@@ -24,7 +24,7 @@ impl Engine {
                     }
                 }
             },
-            ReplyTo::Node(node, id) => _ = cx.peers.send(node, &Message::Executed { id, us }),
+            ReplyTo::Node(node, id) => cx.peers.send(node, &Message::Executed { id, us }),
             ReplyTo::Nobody => {}
         }
     }

@@ -16,7 +16,7 @@ const RETAINED_BYTES_MAX: usize = 1 << 20;
 pub struct Buffer {
     frame_bytes_max: usize,
     bytes: Vec<u8>,
-    frames: SmallVec<[FrameStart; 1]>,
+    frames: SmallVec<FrameStart, 1>,
     /// True if the frames contain changes that other nodes may rely on. Notes about peers, compaction and other
     /// housekeeping don't count, because two idle nodes would otherwise keep reporting them to each other.
     has_changes: bool,

@@ -466,7 +466,7 @@ fn put(out: &mut Vec<u8>, kind: u8, partition: Option<PartitionId>, numbers: &[u
 
 fn put_note(out: &mut Vec<u8>, kind: u8, note: &impl serde::Serialize) {
     put(out, kind, None, &[], &[]);
-    postcard::to_io(note, out).expect("a vector takes any number of bytes");
+    postcard::to_extend(note, out).expect("a vector takes any number of bytes");
 }
 
 fn number(rest: &mut &[u8]) -> Result<u64, ItemError> {

@@ -14,10 +14,10 @@ use std::collections::VecDeque;
 const RECENT_MAX: usize = 8;
 
 /// Encodes a table for a reader that has the table of version `since`.
-pub(crate) fn encode(table: &Table, since: TableVersion) -> postcard::Result<Vec<u8>> {
+pub(crate) fn encode(table: &Table, since: TableVersion) -> Option<Vec<u8>> {
     match table.catalog.is_unused() {
-        true => postcard::to_stdvec(table),
-        false => postcard::to_stdvec(&table.since(since)),
+        true => postcard::to_vec(table).ok(),
+        false => postcard::to_vec(&table.since(since)).ok(),
     }
 }
 

@@ -127,7 +127,7 @@ impl Lane {
     }
 
     fn prefetch_forwarded(&self, frame: &Bytes, operations: &VecDeque<ForwardAt>) {
-        let (mut keys, mut writes) = (SmallVec::<[(PartitionId, u64); AHEAD_MAX]>::new(), false);
+        let (mut keys, mut writes) = (SmallVec::<(PartitionId, u64), AHEAD_MAX>::new(), false);
         for op in operations.iter().take(AHEAD_MAX).map(|it| EncodedOp(&frame[it.at.clone()])) {
             writes |= op.writes();
             keys.extend(op.first_key(&self.state.view.table.places).map(|key| (op.partition(), key.hash)));

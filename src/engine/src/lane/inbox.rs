@@ -145,7 +145,7 @@ impl Lane {
         let mut refused: Vec<(PartitionId, AppendError)> = Vec::new();
         for ahead in messages.chunks(AHEAD_MAX) {
             let messages = || ahead.iter().map(|(head, at)| Records { records: &frame[at.clone()], ..*head });
-            let mut keys: SmallVec<[(PartitionId, u64); AHEAD_MAX]> = SmallVec::new();
+            let mut keys: SmallVec<(PartitionId, u64), AHEAD_MAX> = SmallVec::new();
             messages().for_each(|message| keys.extend(keys_of(&message)));
             prefetch_where(|id| self.get_with_state(id), &keys, true, |_| true);
             for message in messages() {

@@ -353,9 +353,7 @@ fn a_healed_split_becomes_one_cluster_again() {
     for (count, on_the_left) in [(2, 1), (4, 2), (5, 2)] {
         for seed in 0..5 {
             let mut network = Network::formed(count, seed, 0.05);
-            for i in 0..on_the_left {
-                network.sides[i] = 1;
-            }
+            network.sides[..on_the_left].fill(1);
             network.run(40 * S);
             for i in 0..count {
                 let seen = network.nodes[i].members().count() + 1;

@@ -71,7 +71,7 @@ mod tests {
 
     #[test]
     fn the_encoding_is_compact_and_returns_the_same() {
-        let bytes = postcard::to_allocvec(&id(3)).expect("plain fields");
+        let bytes = postcard::to_vec(&id(3)).expect("plain fields");
         assert_eq!(bytes.len(), 8 + 1 + 1 + 4 + 2);
         assert_eq!(postcard::from_bytes::<GossipId>(&bytes), Ok(id(3)));
     }

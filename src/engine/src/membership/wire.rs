@@ -146,7 +146,7 @@ pub(super) fn encode_exchange<'m>(
 /// Encodes an identity or a member. These consist of plain fields, so encoding cannot fail. If it did, the value
 /// would be left out of the datagram.
 fn encoded<T: serde::Serialize>(value: &T) -> Vec<u8> {
-    let bytes = postcard::to_allocvec(value);
+    let bytes = postcard::to_vec(value);
     debug_assert!(bytes.is_ok());
     bytes.unwrap_or_default()
 }

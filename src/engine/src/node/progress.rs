@@ -131,7 +131,7 @@ impl Marks {
 
     /// Appends the ancestries of all known directories, for a new segment. They must precede the notes.
     pub fn write_ancestry(&mut self, journal: &mut Buffer) {
-        if let Ok(ancestry) = postcard::to_stdvec(&self.ancestry) {
+        if let Ok(ancestry) = postcard::to_vec(&self.ancestry) {
             journal.push(&Item::Ancestry { ancestry: &ancestry });
         }
         self.unwritten_peer_ancestries.extend(self.peer_ancestries.keys());
@@ -141,7 +141,7 @@ impl Marks {
     /// Appends the peer ancestries that have changed.
     pub fn write_peer_ancestries(&mut self, journal: &mut Buffer) {
         while let Some(voter) = self.unwritten_peer_ancestries.pop_first() {
-            if let Some(Ok(peer_ancestry)) = self.peer_ancestries.get(&voter).map(postcard::to_stdvec) {
+            if let Some(Ok(peer_ancestry)) = self.peer_ancestries.get(&voter).map(postcard::to_vec) {
                 journal.push(&Item::PeerAncestry { peer_ancestry: &peer_ancestry });
             }
         }

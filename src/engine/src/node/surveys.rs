@@ -31,7 +31,7 @@ const TIMEOUT_US: u64 = 2_000_000;
 const ANSWER_BYTES_MAX: usize = 4 * BATCH_BYTES_MAX;
 const TOO_LONG: &str = "ERR A node has too many channels to list them all; ask with a narrower pattern";
 
-type Nodes = SmallVec<[NodeId; 8]>;
+type Nodes = SmallVec<NodeId, 8>;
 
 /// Who waits for a survey.
 #[derive(Debug)]

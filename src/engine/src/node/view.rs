@@ -130,7 +130,7 @@ impl SharedView {
             return;
         }
         let others = table.live_members().map(|member| member.node).filter(|&node| node != me);
-        let mut answered_us: SmallVec<[u64; 16]> = others.map(|node| peers.answered_us(node)).collect();
+        let mut answered_us: SmallVec<u64, 16> = others.map(|node| peers.answered_us(node)).collect();
         // The number of other members that form a majority together with this node.
         let needed = answered_us.len().div_ceil(2);
         self.view.majority_until_us = match needed.checked_sub(1) {
@@ -143,7 +143,7 @@ impl SharedView {
     }
 
     /// Sets the peers whose memory is too full for writes. Partitions with a replica on such a peer count as full too.
-    pub(crate) fn set_full_peers(&mut self, full: SmallVec<[NodeId; 4]>) {
+    pub(crate) fn set_full_peers(&mut self, full: SmallVec<NodeId, 4>) {
         if full != self.full {
             self.edit().full = full;
         }

@@ -32,7 +32,7 @@ pub struct GroupLimits {
 /// The [joined](RecordLog::join_last) records of one operation stay in one group, as does a write with its exactly-once
 /// reply. The exception is an operation that is too large for one group. Its groups are marked to
 /// [continue](Group::goes_on) in the next group.
-fn take_groups(log: &mut RecordLog, first: Sequence, limits: GroupLimits) -> SmallVec<[Group; 1]> {
+fn take_groups(log: &mut RecordLog, first: Sequence, limits: GroupLimits) -> SmallVec<Group, 1> {
     let rest = Bytes::from(log.take_bytes());
     let boundaries = log.boundaries();
     let mut splitter = GroupSplitter { rest, first, start: 0, count: 0, groups: SmallVec::new() };
@@ -76,7 +76,7 @@ struct GroupSplitter {
     start: usize,
     /// The number of records in the next group.
     count: u32,
-    groups: SmallVec<[Group; 1]>,
+    groups: SmallVec<Group, 1>,
 }
 
 impl GroupSplitter {

@@ -47,7 +47,7 @@ pub(super) const WATCH_US: u64 = 1_000_000;
 /// What a follower needs in order to answer reads.
 pub(super) struct Reader {
     /// The other replicas in the ack set.
-    givers: SmallVec<[NodeId; 2]>,
+    givers: SmallVec<NodeId, 2>,
     /// Only reads create and fill this index, so writes do not pay for it.
     uncommitted: Option<Box<Uncommitted>>,
 }
@@ -266,7 +266,7 @@ impl Partition {
             false => now_ms.max(replica.hlc.last().wall_ms()) + EXPIRY_MARGIN_MS,
         };
         let is_sampled: bool = lane.stats.replica_reads.is_multiple_of(Use::PER_SAMPLE);
-        let mut unreported: SmallVec<[(KeyRef<'_>, bool); 2]> = SmallVec::new();
+        let mut unreported: SmallVec<(KeyRef<'_>, bool), 2> = SmallVec::new();
         let mut first: Option<KeyRef<'_>> = None;
         let mut sequence: Sequence = earlier.map_or(Sequence(0), |earlier| earlier.sequence);
         for name in op.spec.keys.of(op.args) {

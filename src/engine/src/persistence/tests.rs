@@ -99,7 +99,7 @@ fn a_replica_of_an_earlier_process_has_its_epoch() {
 
 /// The epoch that a compacted replica has after replay, if the journal contains [`table`].
 fn epoch_of_replica(process: NodeId) -> Epoch {
-    let table = postcard::to_stdvec(&table()).expect("a table");
+    let table = postcard::to_vec(&table()).expect("a table");
     let partition = PartitionId(0);
     let (records, ends) = entry(NOW);
     let mut items = Vec::new();
@@ -124,7 +124,7 @@ fn epoch_of_replica(process: NodeId) -> Epoch {
 /// restart, a learner reused a hash from it that had the latest version but only half of the fields.
 #[test]
 fn an_inconsistent_replica_is_still_inconsistent_after_a_restart() {
-    let table = postcard::to_stdvec(&table()).expect("a table");
+    let table = postcard::to_vec(&table()).expect("a table");
     let is_inconsistent_after = |mut buffer: Buffer| {
         let frame = Frame::read(buffer.seal(STORE, Position(0), Position(0)), STORE, Position(0));
         let mut items = Vec::new();
@@ -153,7 +153,7 @@ fn an_inconsistent_replica_is_still_inconsistent_after_a_restart() {
 /// removed.
 #[test]
 fn entries_of_a_replica_in_a_removed_segment_follow_again() {
-    let table = postcard::to_stdvec(&table()).expect("a table");
+    let table = postcard::to_vec(&table()).expect("a table");
     let (partition, as_of) = (PartitionId(0), Sequence(1));
     let (records, ends) = entry(NOW);
     let mut items = Vec::new();

@@ -27,12 +27,12 @@ use std::collections::VecDeque;
 const KEYS_MAX: usize = 8;
 
 /// The hashes of an operation's keys, or `None` if the operation names more than `count_max` keys or may use any key.
-fn hashes_of(op: &Op<'_>, count_max: usize) -> Option<SmallVec<[u64; KEYS_MAX]>> {
+fn hashes_of(op: &Op<'_>, count_max: usize) -> Option<SmallVec<u64, KEYS_MAX>> {
     if let Some(known) = op.key_hash.filter(|_| op.map == MapId(0) && op.spec.has_one_key()) {
         return Some([known].into_iter().collect());
     }
     // The hashes leave the map out, because SWAPDB may change it between two operations.
-    let hashes: SmallVec<_> = Op { map: MapId(0), ..*op }.key_hashes()?.take(count_max + 1).collect();
+    let hashes: SmallVec<_, _> = Op { map: MapId(0), ..*op }.key_hashes()?.take(count_max + 1).collect();
     (hashes.len() <= count_max).then_some(hashes)
 }
 
@@ -40,9 +40,9 @@ fn hashes_of(op: &Op<'_>, count_max: usize) -> Option<SmallVec<[u64; KEYS_MAX]>>
 #[derive(Default)]
 pub(crate) struct Needs {
     /// The numbers of the needed requests, in ascending order.
-    pub requests: SmallVec<[u64; 4]>,
+    pub requests: SmallVec<u64, 4>,
     /// The positions of their claims in the line.
-    claims: SmallVec<[usize; 4]>,
+    claims: SmallVec<usize, 4>,
 }
 
 /// An operation in flight that later operations of its connection must not overtake.
@@ -89,7 +89,7 @@ pub(crate) enum Awaited {
 #[derive(Debug, Default)]
 pub(crate) struct Line {
     /// The claims of the operations in flight, in the order of sending.
-    claims: SmallVec<[Claim; 2]>,
+    claims: SmallVec<Claim, 2>,
     deferred: VecDeque<Deferred>,
     awaited: Awaited,
     chain: Option<Box<Chain>>,

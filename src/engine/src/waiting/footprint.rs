@@ -27,7 +27,7 @@ pub(crate) struct Rank {
 #[derive(Debug, Default)]
 pub(crate) struct Footprint {
     /// The hash of each key's name, in ascending order. `None` if the operation may use any key.
-    pub keys: Option<SmallVec<[u64; 2]>>,
+    pub keys: Option<SmallVec<u64, 2>>,
     /// Identifies each series whose operations keep their order: its connection, and the numbered writes of its node.
     pub series: ArrayVec<u64, 2>,
     /// The attempt and the rank of a `PREPARE`.

@@ -175,7 +175,7 @@ fn add(e: &mut Execution<'_, '_>, request: Option<Request>, first: usize) -> Out
         if changes.bytes().is_empty() { 0 } else { filter.header.sum(Layer::stored_bytes) };
     let room_bytes: u64 = e.room_bytes().saturating_sub(promised_bytes);
     let mut insertion = Insertion::new(filter, room_bytes, e.keys.memory_bytes_max);
-    let (mut added, mut refusal): (SmallVec<[bool; 16]>, Option<CommandError>) = (SmallVec::new(), None);
+    let (mut added, mut refusal): (SmallVec<bool, 16>, Option<CommandError>) = (SmallVec::new(), None);
     for item in &e.args[first..] {
         match insertion.add(item) {
             Ok(is_new) => added.push(is_new),
@@ -199,7 +199,7 @@ fn add(e: &mut Execution<'_, '_>, request: Option<Request>, first: usize) -> Out
 }
 
 fn exists(e: &mut Execution<'_, '_>) -> Outcome {
-    let (key, lookups, mut found) = (e.key(1), Cell::new(0), SmallVec::<[bool; 16]>::new());
+    let (key, lookups, mut found) = (e.key(1), Cell::new(0), SmallVec::<bool, 16>::new());
     collection_at(e.keys, key, BLOOM)?;
     let filter: Option<Filter<'_>> = e.keys.look(key).and_then(|entry| Filter::of(&entry.value));
     for item in &e.args[2..] {

@@ -3,7 +3,7 @@
 
 use crate::murmur::murmur_hash_64a;
 use ringdove_commands::command::{CommandError, REPLY_BYTES_MAX};
-use smallvec::{SmallVec, smallvec};
+use smallvec::SmallVec;
 use std::f64::consts::LN_2;
 
 /// The most bytes of bits in all layers of a filter. With this limit, one reply can hold its dump.
@@ -37,7 +37,7 @@ pub(super) struct Header {
     pub flags: u32,
     /// The factor from the capacity of one layer to that of the next.
     pub expansion: u32,
-    pub layers: SmallVec<[Layer; 2]>,
+    pub layers: SmallVec<Layer, 2>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq)]
@@ -136,7 +136,7 @@ impl Header {
         let header = Header {
             flags,
             expansion,
-            layers: smallvec![Layer::new(capacity, error_rate / if scales { 2.0 } else { 1.0 })],
+            layers: SmallVec::from([Layer::new(capacity, error_rate / if scales { 2.0 } else { 1.0 })]),
         };
         if header.is_valid() { Ok(header) } else { Err(too_large()) }
     }

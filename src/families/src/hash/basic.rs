@@ -75,12 +75,11 @@ fn hmset(e: &mut Execution<'_, '_>) -> Result<(), CommandError> {
 /// Sets the fields of HSET or HMSET, and returns the number of new fields.
 #[inline(always)]
 fn set_fields(e: &mut Execution<'_, '_>) -> Result<usize, CommandError> {
-    let (key, mut pairs) = (e.key(1), e.args[2..].chunks_exact(2));
-    if !pairs.remainder().is_empty() {
+    let (key, (pairs, [])) = (e.key(1), e.args[2..].as_chunks()) else {
         return Err(CommandError::Arity(e.spec.name));
-    }
+    };
     let mut changes = Changes::default();
-    let checked = pairs.try_for_each(|pair| changes.put(e, Element::new(pair[0], pair[1])));
+    let checked = pairs.iter().try_for_each(|[field, value]| changes.put(e, Element::new(field, value)));
     match checked.and_then(|()| changes.apply(e, key, HASH)) {
         Ok(changed) => Ok(changed.added),
         // WRONGTYPE takes precedence over other errors, and the lookup counts as an access to the key. Successful

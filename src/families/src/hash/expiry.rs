@@ -328,7 +328,7 @@ fn hsetex(e: &mut Execution<'_, '_>) -> Result<(), CommandError> {
     let (key, now_ms) = (e.key(1), e.keys.now_ms());
     let options = Options::parse(e, 2)?;
     let hash = collection_at(e.keys, key, HASH)?;
-    let held = options.fields.chunks_exact(2).map(|pair| hash.and_then(|hash| hash.get(pair[0])));
+    let held = options.fields.as_chunks::<2>().0.iter().map(|pair| hash.and_then(|hash| hash.get(pair[0])));
     if let Some(exist) = options.exist
         && held.clone().any(|field| field.is_some() != exist)
     {
@@ -344,7 +344,7 @@ fn hsetex(e: &mut Execution<'_, '_>) -> Result<(), CommandError> {
             true => held.map(kept_ms).collect(),
             false => vec![options.expire_at_ms.unwrap_or_default(); options.fields.len() / 2],
         };
-        for (pair, expire_at_ms) in options.fields.chunks_exact(2).zip(expiries) {
+        for (pair, expire_at_ms) in options.fields.as_chunks::<2>().0.iter().zip(expiries) {
             changes.put(e, Element { name: pair[0], value: pair[1], expire_at_ms })?;
         }
     }

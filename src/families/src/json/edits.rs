@@ -168,7 +168,7 @@ impl<'d, 'a> Edits<'d, 'a> {
     }
 
     fn is_removed(&self, element: &[u8]) -> bool {
-        let trimmed = || self.trimmed.range(..=Name::from_slice(element)).next_back();
+        let trimmed = || self.trimmed.range(..=Name::from(element)).next_back();
         ContainerId::at(element).is_some_and(|id| self.dropped.contains(&id))
             || trimmed().is_some_and(|(_, until)| element < &until[..])
     }
@@ -185,7 +185,7 @@ impl<'d, 'a> Edits<'d, 'a> {
         let trimmed = self.trimmed.iter().map(|(from, until)| from.clone()..until.clone());
         let deleted: Vec<Range<Name>> = self.dropped.iter().map(|id| id.elements()).chain(trimmed).collect();
         let by_element = self.splices.chunk_by(|one, other| one.node.element == other.node.element);
-        let rewritten: SmallVec<[&[Splice<'a>]; 1]> =
+        let rewritten: SmallVec<&[Splice<'a>], 1> =
             by_element.filter(|splices| !self.is_removed(splices[0].node.element)).collect();
         // A plan that stores anything first counts all that it frees, so that the document only grows from here on.
         if !self.insertions.is_empty() || !rewritten.iter().all(|splices| splices[0].removes_element()) {

@@ -29,7 +29,7 @@ const CHILD: u8 = 0;
 const INDEX: u8 = 1;
 
 /// The name of an element.
-pub(super) type Name = SmallVec<[u8; 24]>;
+pub(super) type Name = SmallVec<u8, 24>;
 
 /// Identifies an open container. The ids of objects are odd, and those of arrays are even.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -58,9 +58,9 @@ impl ContainerId {
     /// The id and further bytes.
     fn with(self, rest: &[u8]) -> Name {
         let bytes: &[u8] = &self.0.get().to_be_bytes()[self.0.leading_zeros() as usize / 8..];
-        let mut name: Name = Name::from_slice(&[bytes.len() as u8]);
-        name.extend_from_slice(bytes);
-        name.extend_from_slice(rest);
+        let mut name: Name = Name::from(&[bytes.len() as u8]);
+        name.extend_from_slice_copy(bytes);
+        name.extend_from_slice_copy(rest);
         name
     }
 
@@ -80,13 +80,13 @@ impl ContainerId {
 
     pub fn child(self, ordinal: u64) -> Name {
         let mut name: Name = self.with(&[CHILD]);
-        name.extend_from_slice(&ordinal.to_be_bytes());
+        name.extend_from_slice_copy(&ordinal.to_be_bytes());
         name
     }
 
     pub fn index(self, member: &[u8]) -> Name {
         let mut name: Name = self.with(&[INDEX]);
-        name.extend_from_slice(member);
+        name.extend_from_slice_copy(member);
         name
     }
 }

@@ -57,8 +57,8 @@ pub(super) const MGET: Work = Work::Custom(|e| {
 });
 pub(super) const MSET: Work = Work::Custom(|e| {
     // Where a key is repeated, a path applies to a document that does not exist yet.
-    let is_plain: bool = e.args[1..].chunks_exact(3).all(|triple| Path::is_plain(triple[1]));
-    let each = e.args[1..].chunks_exact(3).map(|triple| steps(e, triple, Reach::Descendants));
+    let is_plain: bool = e.args[1..].as_chunks::<3>().0.iter().all(|triple| Path::is_plain(triple[1]));
+    let each = e.args[1..].as_chunks::<3>().0.iter().map(|triple| steps(e, triple, Reach::Descendants));
     if is_plain || e.args.len() == 4 { total(each) } else { UNKNOWN_STEPS }
 });
 

@@ -169,7 +169,7 @@ impl End {
         let len_max = reply.out.len() + REPLY_BYTES_MAX;
         match self {
             End::Left => reply.bulks(items, len_max),
-            End::Right => reply.bulks(items.collect::<SmallVec<[_; 16]>>().into_iter().rev(), len_max),
+            End::Right => reply.bulks(items.collect::<SmallVec<_, 16>>().into_iter().rev(), len_max),
         }
         first..first + count
     }

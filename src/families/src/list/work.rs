@@ -14,7 +14,7 @@ const COUNTING_STEPS_MAX: u64 = 4_000_000;
 /// LPOS, which skips matches up to its RANK, returns COUNT further ones, and compares at most MAXLEN items.
 pub const POSITION: Work = Work::Custom(|e| {
     let options = &e.args[3..];
-    let rank = options.chunks_exact(2).rfind(|pair| pair[0].eq_ignore_ascii_case(b"RANK"));
+    let rank = options.as_chunks::<2>().0.iter().rfind(|pair| pair[0].eq_ignore_ascii_case(b"RANK"));
     let rank = rank.and_then(|pair| parse_integer(pair[1])).unwrap_or(1);
     let wanted = or_all(option(options, "COUNT").unwrap_or(1)).saturating_add(rank.unsigned_abs()) - 1;
     search(e, e.args[2], start_of(rank), wanted, or_all(option(options, "MAXLEN").unwrap_or(0)))

@@ -100,7 +100,7 @@ fn sadd(e: &mut Execution<'_, '_>) -> Result<(), CommandError> {
     let key = e.key(1);
     let set = collection_at(e.keys, key, SET)?;
     // Skip existing members, because writing them again would replicate them needlessly.
-    let mut new = SmallVec::<[&[u8]; 4]>::new();
+    let mut new = SmallVec::<&[u8], 4>::new();
     for &member in &e.args[2..] {
         if set.as_ref().is_none_or(|set| set.get(member).is_none()) {
             new.push(member);
@@ -162,7 +162,7 @@ fn spop(e: &mut Execution<'_, '_>) -> Result<(), CommandError> {
     if count.is_some() {
         e.reply.set(taken.len());
     }
-    let mut members: SmallVec<[(usize, &[u8]); 1]> =
+    let mut members: SmallVec<(usize, &[u8]), 1> =
         taken.into_iter().filter_map(|position| Some((position, set.at(position)?.name))).collect();
     if members.len() == len && len <= INTEGERS_MAX {
         ascending(set.iter()).for_each(|member| e.reply.bulk(member.name));

@@ -210,7 +210,7 @@ pub(crate) fn add_members(
     }
     // The scores of one member become neighbours, and keep their order.
     members.sort_by_cached_key(|&(name, _)| (name_hash(name), name));
-    let mut written: SmallVec<[(&[u8], f64); 4]> = SmallVec::with_capacity(members.len());
+    let mut written: SmallVec<(&[u8], f64), 4> = SmallVec::with_capacity(members.len());
     for scores in members.chunk_by(|first, second| first.0 == second.0) {
         let name: &[u8] = scores[0].0;
         let (mut old, mut has_changed) =
@@ -299,7 +299,7 @@ fn take(
     let Some(set) = collection_at(e.keys, key, SORTED_SET)? else { return Ok(false) };
     let count = count.min(set.len());
     let first = if from_end { set.len() - count } else { 0 };
-    let mut taken: SmallVec<[Element<'_>; 1]> = set.iter_from(first).take(count).collect();
+    let mut taken: SmallVec<Element<'_>, 1> = set.iter_from(first).take(count).collect();
     if from_end {
         taken.reverse();
     }

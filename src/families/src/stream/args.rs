@@ -10,7 +10,7 @@ use std::ops::RangeInclusive;
 /// The longest text that Redis accepts as an ID.
 const ID_BYTES_MAX: usize = 127;
 
-pub(super) type Ids = SmallVec<[StreamId; 8]>;
+pub(super) type Ids = SmallVec<StreamId, 8>;
 
 /// Whether an argument is the option `word`.
 #[inline]

@@ -256,7 +256,7 @@ fn check_pairs(e: &Execution<'_, '_>) -> Result<(), CommandError> {
     if e.args.len().is_multiple_of(2) {
         return Err(CommandError::Arity(e.spec.name));
     }
-    e.args[1..].chunks_exact(2).try_for_each(|pair| e.check_value_len(pair[1].len()))
+    e.args[1..].as_chunks::<2>().0.iter().try_for_each(|pair| e.check_value_len(pair[1].len()))
 }
 
 fn put_pairs(e: &mut Execution<'_, '_>) {

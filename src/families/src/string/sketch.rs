@@ -69,13 +69,13 @@ impl<'a> Sketch<'a> {
 
     /// The stored form of the sketch with these elements. `None` if they raise no register.
     pub fn with(&self, elements: &[&[u8]]) -> Option<Vec<u8>> {
-        let mut raised: SmallVec<[(usize, u8); 8]> =
+        let mut raised: SmallVec<(usize, u8), 8> =
             elements.iter().map(|element| register_of(element)).collect();
         raised.sort_unstable_by_key(|&(index, value)| (index, u8::MAX - value));
         raised.dedup_by_key(|&mut (index, _)| index);
         if let Sketch::Sparse(body) = self {
             let (mut old, mut run, mut end) = (runs(body), (0, 0), 0);
-            raised.retain(|&mut (index, value)| {
+            raised.retain(|&(index, value)| {
                 while end <= index {
                     run = old.next().unwrap_or((0, REGISTERS));
                     end += run.1;
@@ -90,7 +90,7 @@ impl<'a> Sketch<'a> {
             }
         }
         let mut registers: Registers = Registers::default().merged(self);
-        raised.retain(|&mut (index, value)| value > registers.0[index]);
+        raised.retain(|&(index, value)| value > registers.0[index]);
         raised.iter().for_each(|&(index, value)| registers.0[index] = value);
         (!raised.is_empty()).then(|| registers.encode())
     }

@@ -353,7 +353,7 @@ impl Backend for Access<'_> {
         };
         self.unlock();
         // Holding several lanes cannot deadlock, because this thread waits for none of them.
-        let (mut entered, mut held) = (SmallVec::<[Entered<'_, Lane>; 16]>::new(), LaneSet::default());
+        let (mut entered, mut held) = (SmallVec::<Entered<'_, Lane>, 16>::new(), LaneSet::default());
         for id in self.serving_lanes(keys.iter().map(|key| key.0)) {
             if let Some(lane) = lanes.try_enter(id.index()) {
                 entered.push(lane);

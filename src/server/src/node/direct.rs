@@ -351,7 +351,7 @@ impl Seat {
             return None;
         }
         let spread = self.summary.get().table().spread_of(map);
-        let slots: SmallVec<[Slot; 16]> = keys.iter().map(|key| spread.slot(key)).collect();
+        let slots: SmallVec<Slot, 16> = keys.iter().map(|key| spread.slot(key)).collect();
         let count: u16 = spread.partitions;
         let partitions = || slots.iter().map(|slot| slot.partition(count));
         let is_served = |partition: PartitionId| {

@@ -146,7 +146,9 @@ mod tests {
         for stays in [true, false] {
             let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
             let mut client = std::net::TcpStream::connect(listener.local_addr().unwrap()).unwrap();
-            let config = rustls::ClientConfig::builder()
+            let config = rustls::ClientConfig::builder_with_provider(ringdove_client::pki::provider())
+                .with_safe_default_protocol_versions()
+                .unwrap()
                 .with_root_certificates(rustls::RootCertStore::empty())
                 .with_no_client_auth();
             let mut tls =
@@ -157,8 +159,11 @@ mod tests {
             stream.readable().await.unwrap();
 
             let (answers, queue) = (Arc::<Answers>::default(), Semaphore::new(0));
-            let config =
-                rustls::ServerConfig::builder().with_no_client_auth().with_cert_resolver(answers.clone());
+            let config = rustls::ServerConfig::builder_with_provider(ringdove_client::pki::provider())
+                .with_safe_default_protocol_versions()
+                .unwrap()
+                .with_no_client_auth()
+                .with_cert_resolver(answers.clone());
             let mut handshake = std::pin::pin!(run_handshake(Arc::new(config).into(), stream, &queue));
             tokio::time::pause();
             assert!(tokio::time::timeout(3 * TIMEOUT, &mut handshake).await.is_err());

@@ -386,7 +386,7 @@ fn get<T: DeserializeOwned>(
 }
 
 fn encode(value: &impl Serialize) -> io::Result<Vec<u8>> {
-    postcard::to_stdvec(value).map_err(io::Error::other)
+    postcard::to_vec(value).map_err(io::Error::other)
 }
 
 /// Decodes a value that must fill `bytes` exactly. `place` names its key or table.

@@ -585,5 +585,5 @@ impl RaftLog {
 
 /// Whether `value` encodes to at most `bytes_max` bytes.
 fn fits<T: serde::Serialize>(value: &T, bytes_max: usize) -> bool {
-    postcard::experimental::serialized_size(value).is_ok_and(|size| size <= bytes_max)
+    postcard::serialized_size(value).is_ok_and(|size| size <= bytes_max)
 }

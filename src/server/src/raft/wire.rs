@@ -195,13 +195,13 @@ pub(super) fn encode_append(request: &Append, group: GroupId) -> Option<Bytes> {
 fn framed<T: Serialize>(kind: u8, group: GroupId, body: &T) -> Option<Bytes> {
     let mut out = vec![WIRE_VERSION, kind];
     out.extend(group.to_bytes());
-    let out = postcard::to_extend(body, out).ok()?;
+    postcard::to_extend(body, &mut out).ok()?;
     (out.len() <= RPC_BODY_BYTES_MAX).then(|| Bytes::from(out))
 }
 
 /// Encodes a response. `None` cannot happen short of a bug in a serializer.
 pub(super) fn encode_response<T: Serialize>(response: &T) -> Option<Bytes> {
-    postcard::to_allocvec(response).ok().map(Bytes::from)
+    postcard::to_vec(response).ok().map(Bytes::from)
 }
 
 /// Decodes a response; `None` if it is not one.

@@ -214,12 +214,16 @@ fn write_selector(selector: &Selector, reply: &mut ReplyWriter<'_>) {
 pub(super) fn after_config_set(cx: &mut Context<'_, impl Host>, answer: Answer, args: &[&[u8]]) -> Answer {
     let default = cx.host.table().catalog.user(DEFAULT_USER);
     let has_own = default.is_some_and(|(_, user)| !user.uses_node_password || !user.passwords.is_empty());
-    let rules =
-        match args.chunks_exact(2).find(|pair| has_own && pair[0].eq_ignore_ascii_case(b"requirepass")) {
-            Some([_, []]) => vec![Rule::NoPassword],
-            Some([_, password]) => vec![Rule::ResetPasswords, Rule::AddPassword(hash_password(password))],
-            _ => return answer,
-        };
+    let rules = match args
+        .as_chunks::<2>()
+        .0
+        .iter()
+        .find(|pair| has_own && pair[0].eq_ignore_ascii_case(b"requirepass"))
+    {
+        Some([_, []]) => vec![Rule::NoPassword],
+        Some([_, password]) => vec![Rule::ResetPasswords, Rule::AddPassword(hash_password(password))],
+        _ => return answer,
+    };
     cx.reply.out.clear();
     Answer::Catalog(CatalogChange::Users(UserChange::Set(DEFAULT_USER.to_owned(), rules)))
 }

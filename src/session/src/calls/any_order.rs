@@ -260,7 +260,7 @@ impl Calls {
     /// For a [wide](FEW_VALUES_MAX) command with this many `args`, its name in the command table and the number of its values.
     #[inline]
     pub fn width(name: &[u8], args: usize) -> Option<(&'static str, usize)> {
-        let spec: &CommandSpec = Some(name).filter(|_| args > FEW_VALUES_MAX).and_then(lookup)?;
+        let spec: &CommandSpec = (args > FEW_VALUES_MAX).then_some(name).and_then(lookup)?;
         Some((spec.name, wide_values_of(spec, args))).filter(|&(_, values)| values > 0)
     }
 

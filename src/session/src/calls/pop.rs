@@ -220,10 +220,9 @@ impl Pop {
                 self.is_ending = true;
             } else if self.sources.iter().any(|source| source.is_woken) {
                 self.begin_round();
-            } else if let Some(index) = self.sources.iter().position(|source| !source.is_awaited) {
-                self.submit_wait(index, backend);
             } else {
-                return None;
+                let index = self.sources.iter().position(|source| !source.is_awaited)?;
+                self.submit_wait(index, backend);
             }
         }
         if self.is_trying {

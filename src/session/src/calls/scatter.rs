@@ -111,7 +111,7 @@ impl Scatter {
         let (own, shared) = args.split_at(args.len() - spec.shared_args());
         let parts = own[usize::from(spec.keys.first)..].chunks_exact(usize::from(spec.keys.step));
         let mut inline = InlineGather::begin(gathering, parts.len(), proto, out);
-        let mut keys: SmallVec<[Key; PREFETCH_KEYS]> = SmallVec::new();
+        let mut keys: SmallVec<Key, PREFETCH_KEYS> = SmallVec::new();
         for (index, part) in parts.clone().enumerate() {
             if index % PREFETCH_KEYS == 0 {
                 let next = parts.clone().skip(index).take(PREFETCH_KEYS);
@@ -120,10 +120,10 @@ impl Scatter {
                 backend.prefetch(&keys, spec.is_write());
             }
             let (partition, hash) = keys[index % PREFETCH_KEYS];
-            let mut words = SmallVec::<[&[u8]; 3]>::from_slice(&args[..1]);
-            words.extend_from_slice(part);
+            let mut words = SmallVec::<&[u8], 3>::from(&args[..1]);
+            words.extend_from_slice_copy(part);
             if !shared.is_empty() {
-                words.extend_from_slice(shared);
+                words.extend_from_slice_copy(shared);
             }
             let mut op = Op {
                 key_hash: Some(hash),

@@ -102,7 +102,7 @@ impl Pipeline {
             let kept = if pending.wants_reply { reply } else { b"" };
             self.pending_bytes += kept.len();
             self.pops.note_queued(kept);
-            pending.state = State::Ready(SmallVec::from_slice(kept));
+            pending.state = State::Ready(SmallVec::from(kept));
             return;
         }
         if self.stalls.end(&mut self.output) {

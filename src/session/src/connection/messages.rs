@@ -62,7 +62,7 @@ impl Connection {
                     reply.append(&mut held);
                 }
             }
-            Some(State::Ready(reply)) => reply.extend_from_slice(&held),
+            Some(State::Ready(reply)) => reply.extend_from_slice_copy(&held),
             state => debug_assert!(state.is_none(), "the connection takes no messages"),
         }
         *is_due = true;

@@ -122,7 +122,7 @@ pub(super) enum State {
     /// Waits for anything else.
     Task(Box<Running>),
     /// The command has this reply, which is sent after the replies to all earlier commands.
-    Ready(SmallVec<[u8; 24]>),
+    Ready(SmallVec<u8, 24>),
 }
 
 /// The lengths of the buffers for replies before a command begins.
@@ -394,7 +394,7 @@ impl Pipeline {
             self.pending_bytes += self.scratch.len();
             let reply = match self.scratch.len() > RETAINED_BYTES_MAX {
                 true => SmallVec::from_vec(std::mem::take(&mut self.scratch)),
-                false => SmallVec::from_slice(&self.scratch),
+                false => SmallVec::from(&self.scratch[..]),
             };
             self.scratch.clear();
             self.push(State::Ready(reply), wants_reply);

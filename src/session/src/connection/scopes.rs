@@ -17,7 +17,7 @@ const MISSING_ARGS_MAX: usize = 5;
 #[inline(never)]
 pub(super) fn describe_next<'a>(
     Pipeline { meter, session, .. }: &mut Pipeline,
-    args: &dyn Fn() -> SmallVec<[&'a [u8]; 8]>,
+    args: &dyn Fn() -> SmallVec<&'a [u8], 8>,
     missing: usize,
     table: &Table,
 ) {
@@ -28,7 +28,7 @@ pub(super) fn describe_next<'a>(
             TransactionRoute::Slot(slot) => Some(Scope::One(table.partition_of(slot))),
             TransactionRoute::CrossSlot => Some(Scope::Several),
         };
-        let mut args: SmallVec<[&[u8]; 8]> = args();
+        let mut args: SmallVec<&[u8], 8> = args();
         // Empty arguments stand in for the missing ones, so that the keys have their positions.
         args.resize((args.len() + missing).min(ARGS_MAX), b"");
         let spec = args.first().and_then(|name| lookup(name));

@@ -58,7 +58,7 @@ impl<'a> Words<'a> {
     }
 
     /// All words.
-    pub fn args(&self) -> SmallVec<[&[u8]; 16]> {
+    pub fn args(&self) -> SmallVec<&[u8], 16> {
         self.0.iter().map(|word| &**word).collect()
     }
 }

@@ -89,7 +89,7 @@ impl Commits {
         let agreed = agreed.and_then(|table| table.assignment(id));
         // If a later epoch has been agreed, the followers may have given up their replicas in a handover. In that case
         // the primary of the later epoch must have the commit.
-        let holders: SmallVec<[NodeId; 4]> = match agreed.filter(|assignment| assignment.epoch > epoch) {
+        let holders: SmallVec<NodeId, 4> = match agreed.filter(|assignment| assignment.epoch > epoch) {
             Some(later) => std::iter::once(later.primary).collect(),
             None => primary
                 .followers

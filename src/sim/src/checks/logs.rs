@@ -11,7 +11,7 @@ use smallvec::SmallVec;
 /// The in-sync replicas of each partition in its current epoch, with the primary's replica first.
 fn in_sync_replicas(
     cluster: &Cluster,
-) -> impl Iterator<Item = (PartitionId, SmallVec<[(NodeId, &Replica); 4]>)> {
+) -> impl Iterator<Item = (PartitionId, SmallVec<(NodeId, &Replica), 4>)> {
     let table = cluster.agreed();
     table.into_iter().flat_map(move |table| {
         table.partition_ids().map(move |id| {

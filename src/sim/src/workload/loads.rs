@@ -112,7 +112,7 @@ impl Loads {
             }
             Stage::Writing { ticket, write } => {
                 self.connections.send(cluster, loader, &format!("RD.LOADED {key} {ticket} 1000 loaded"));
-                Stage::Storing { write: Some(*write).filter(|_| !reply.starts_with('-')) }
+                Stage::Storing { write: (!reply.starts_with('-')).then_some(*write) }
             }
             Stage::Storing { write: Some(write) } if reply == ":1" => {
                 return Err(violation(

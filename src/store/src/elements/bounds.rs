@@ -21,11 +21,11 @@ pub fn upper_bound(sort_key: &[u8]) -> SortKey {
     let prefix: &[u8] = lower_bound(sort_key);
     match prefix.iter().rposition(|&byte| byte < u8::MAX) {
         Some(last) if prefix.len() < sort_key.len() => {
-            let mut bound = SortKey::from_slice(&prefix[..=last]);
+            let mut bound = SortKey::from(&prefix[..=last]);
             bound[last] += 1;
             bound
         }
-        _ => SortKey::from_slice(sort_key),
+        _ => SortKey::from(sort_key),
     }
 }
 

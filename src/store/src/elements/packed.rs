@@ -91,7 +91,7 @@ pub fn hashed_sort_key(name: &[u8]) -> [u8; 8] {
 
 /// The sort key of the element with this name.
 pub fn sort_key_of(order: Order, name: &[u8]) -> SortKey {
-    SortKey::from_slice(sort_key_in(order, name, &mut [0; 8]))
+    SortKey::from(sort_key_in(order, name, &mut [0; 8]))
 }
 
 /// Like [`sort_key_of`], but without copying: returns `name` itself, or its hash written to `scratch`.
@@ -106,11 +106,7 @@ pub fn sort_key_in<'n>(order: Order, name: &'n [u8], scratch: &'n mut [u8; 8]) -
 
 /// The sort key at which a scan cursor continues; cursor 0 is the start.
 pub fn sort_key_at(cursor: u64) -> SortKey {
-    if cursor == 0 {
-        SortKey::new()
-    } else {
-        SortKey::from_slice(&(cursor << (64 - ORDER_BITS)).to_be_bytes())
-    }
+    if cursor == 0 { SortKey::new() } else { SortKey::from(&(cursor << (64 - ORDER_BITS)).to_be_bytes()) }
 }
 
 /// The scan cursor for a sort key that is a hash.

@@ -152,9 +152,9 @@ impl Default for Elements {
 }
 
 /// The name of an element in the index by value: its value, followed by its own name.
-fn ranked(element: &Element<'_>) -> SmallVec<[u8; 48]> {
-    let mut name = SmallVec::from_slice(element.value);
-    name.extend_from_slice(element.name);
+fn ranked(element: &Element<'_>) -> SmallVec<u8, 48> {
+    let mut name = SmallVec::from(element.value);
+    name.extend_from_slice_copy(element.name);
     name
 }
 
@@ -394,7 +394,7 @@ impl Elements {
                 .filter(|element| packed::sort_key_of(self.order, element.name) >= *from)
                 .for_each(&mut visit);
             if !should_continue() {
-                return leaves.peek().map(|leaf| SortKey::from_slice(&leaf.from));
+                return leaves.peek().map(|leaf| SortKey::from(&leaf.from[..]));
             }
         }
         for leaf in leaves.by_ref() {
@@ -403,7 +403,7 @@ impl Elements {
                 break;
             }
         }
-        leaves.peek().map(|leaf| SortKey::from_slice(&leaf.from))
+        leaves.peek().map(|leaf| SortKey::from(&leaf.from[..]))
     }
 
     /// Appends the packed elements from the sort key `from` on, and stops after the leaf in which `limit` is reached.
@@ -436,7 +436,7 @@ impl Elements {
             match (change, changes.peek()) {
                 (Change::Remove(first), Some(Change::Remove(_))) => {
                     let names_max = if self.order == Order::Name { ITEMS_MAX } else { usize::MAX };
-                    let mut names = SmallVec::<[_; HINTS_MAX]>::new();
+                    let mut names = SmallVec::<_, HINTS_MAX>::new();
                     names.push(first);
                     while names.len() < names_max
                         && let Some(change) = changes.next_if(|change| matches!(change, Change::Remove(_)))

@@ -22,11 +22,11 @@ const ITEM_BYTES: usize = 10;
 
 /// The deadlines of the keys that have one name.
 #[derive(Debug, Default)]
-pub(super) struct Deadlines(SmallVec<[[u8; ITEM_BYTES]; 2]>);
+pub(super) struct Deadlines(SmallVec<[u8; ITEM_BYTES], 2>);
 
 impl Deadlines {
     pub fn of_value(value: &Value<'_>) -> Deadlines {
-        Deadlines(SmallVec::from_slice(value.bytes_of(EntryKind::LOCK).unwrap_or_default().as_chunks().0))
+        Deadlines(SmallVec::from(value.bytes_of(EntryKind::LOCK).unwrap_or_default().as_chunks().0))
     }
 
     pub fn is_empty(&self) -> bool {

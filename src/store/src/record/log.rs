@@ -11,7 +11,7 @@ use std::ops::Range;
 #[derive(Debug, Default)]
 pub struct RecordLog {
     bytes: Vec<u8>,
-    boundaries: SmallVec<[Boundary; 1]>,
+    boundaries: SmallVec<Boundary, 1>,
     /// Whether effects are counted and not encoded.
     counts_only: bool,
     /// Whether all replicas that receive these records can apply [`Effect::Share`].

@@ -23,7 +23,7 @@ impl Shard {
 
     /// Counts `uses` of the entries whose [hashes](KeyRef::hash) begin with the 32 bits of `prefix`.
     pub fn count_uses(&self, arena: &mut Arena, prefix: u32, uses: u64, now: Now, mut entropy: u64) {
-        for id in self.index.with_prefix(prefix).collect::<SmallVec<[_; 2]>>() {
+        for id in self.index.with_prefix(prefix).collect::<SmallVec<_, 2>>() {
             for _ in 0..uses {
                 self.record_access(arena.bytes_mut(id), now, next_random(&mut entropy));
             }

@@ -52,9 +52,9 @@ struct Inverse {
 /// How to undo each change, oldest first.
 #[derive(Debug, Default)]
 pub(super) struct Inverses {
-    list: SmallVec<[Inverse; 4]>,
+    list: SmallVec<Inverse, 4>,
     /// The keys of the inverses, concatenated.
-    keys: SmallVec<[u8; 128]>,
+    keys: SmallVec<u8, 128>,
     /// For each key hash, the position of its latest inverse before the last [`RECENT_LEN`].
     earlier: BTreeMap<u64, usize>,
 }
@@ -65,7 +65,7 @@ impl Inverses {
             self.earlier.insert(self.list[at].hash, at);
         }
         let start = self.keys.len();
-        self.keys.extend_from_slice(key.key);
+        self.keys.extend_from_slice_copy(key.key);
         self.list.push(Inverse { map: key.map, hash: key.hash, key: start..self.keys.len(), shape, action });
     }
 

@@ -327,7 +327,7 @@ pub fn table(input: &[u8]) {
     for _ in 0..64 {
         let Ok((change, tail)) = postcard::take_from_bytes::<TableChange>(rest) else { break };
         rest = tail;
-        let encoded = postcard::to_stdvec(&change).expect("plain fields");
+        let encoded = postcard::to_vec(&change).expect("plain fields");
         assert_eq!(postcard::from_bytes::<TableChange>(&encoded).as_ref(), Ok(&change));
         let before = table.clone();
         let applied = table.apply(&[change]);
@@ -342,7 +342,7 @@ pub fn table(input: &[u8]) {
             assert!(stepped == table, "the step leads elsewhere");
         }
     }
-    let encoded = postcard::to_stdvec(&table).expect("plain fields");
+    let encoded = postcard::to_vec(&table).expect("plain fields");
     assert!(postcard::from_bytes::<Table>(&encoded).as_ref() == Ok(&table));
     assert!(ClusterView::decode(&ClusterView::of(&table).encode()).is_ok());
     // Also decode the input as a whole table, as if another node had sent it.

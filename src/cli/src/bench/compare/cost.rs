@@ -31,7 +31,7 @@ impl Side<'_> {
 }
 
 /// A load that a separate process sends.
-pub trait Workload {
+pub(crate) trait Workload {
     /// Number of commands.
     fn requests(&self) -> u64;
 

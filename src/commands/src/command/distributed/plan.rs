@@ -8,7 +8,7 @@ use crate::command::error::CommandError;
 use crate::command::spec::{Flags, Group, Route};
 use ringdove_core::database::DatabaseMaps;
 use ringdove_core::ids::{MapId, PartitionId, Slot};
-use smallvec::{SmallVec, smallvec};
+use smallvec::SmallVec;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// The share of one partition in a transaction.
@@ -135,7 +135,7 @@ impl Plan {
                 Some(_) => {
                     let own = group.iter().filter_map(|piece| piece.part).flatten();
                     let shared: &[&[u8]] = &command.args[command.args.len() - command.spec.shared_args()..];
-                    let args: SmallVec<[&[u8]; 4]> =
+                    let args: SmallVec<&[u8], 4> =
                         command.args[..1].iter().chain(own).chain(shared).copied().collect();
                     fragments[index].request.command(name, &args);
                 }
@@ -157,9 +157,11 @@ impl Fragment {
         bytes_max: usize,
     ) {
         let mut number = itoa::Buffer::new();
-        let mut args: SmallVec<[&[u8]; 4]> = match excerpt {
-            None => smallvec![&b"RD.RECORDS"[..], key, number.format(bytes_max).as_bytes()],
-            Some(excerpt) => smallvec![&b"RD.EXCERPT"[..], key, number.format(excerpt.ends).as_bytes()],
+        let mut args: SmallVec<&[u8], 4> = match excerpt {
+            None => SmallVec::from([&b"RD.RECORDS"[..], key, number.format(bytes_max).as_bytes()]),
+            Some(excerpt) => {
+                SmallVec::from([&b"RD.EXCERPT"[..], key, number.format(excerpt.ends).as_bytes()])
+            }
         };
         args.extend(excerpt.and_then(|excerpt| excerpt.member));
         self.request.command(places.name_of(map), &args);
@@ -204,7 +206,7 @@ fn split<'a>(request: &Request<'a>, executor: PartitionId) -> Vec<Piece<'a>> {
                 spec,
                 map: *map,
                 args,
-                keys: smallvec![key],
+                keys: SmallVec::from([key]),
                 open_slot: None,
                 gathering: command.gathering,
             };
@@ -216,14 +218,14 @@ fn split<'a>(request: &Request<'a>, executor: PartitionId) -> Vec<Piece<'a>> {
 
 /// Groups the pieces that run as one command. A divisible command has one group in each partition, so that a group's pieces share one
 /// budget of work, and end at the first error.
-fn join<'p, 'a>(pieces: &'p [Piece<'a>]) -> Vec<SmallVec<[&'p Piece<'a>; 1]>> {
-    let mut groups: Vec<SmallVec<[&Piece<'_>; 1]>> = Vec::with_capacity(pieces.len());
+fn join<'p, 'a>(pieces: &'p [Piece<'a>]) -> Vec<SmallVec<&'p Piece<'a>, 1>> {
+    let mut groups: Vec<SmallVec<&Piece<'_>, 1>> = Vec::with_capacity(pieces.len());
     let mut indexes: BTreeMap<(usize, PartitionId), usize> = BTreeMap::new();
     for piece in pieces {
         let place = piece.command.spec.is_divisible.then_some((piece.position, piece.partition));
         match place.map(|it| *indexes.entry(it).or_insert(groups.len())).and_then(|at| groups.get_mut(at)) {
             Some(group) => group.push(piece),
-            None => groups.push(smallvec![piece]),
+            None => groups.push(SmallVec::from([piece])),
         }
     }
     groups
@@ -245,7 +247,7 @@ fn lend<'a>(
     if unvisited.is_empty() {
         return lent;
     }
-    let mut users: BTreeMap<Key<'a>, SmallVec<[usize; 1]>> = BTreeMap::new();
+    let mut users: BTreeMap<Key<'a>, SmallVec<usize, 1>> = BTreeMap::new();
     let mut slot_users: BTreeMap<(MapId, Slot), Vec<usize>> = BTreeMap::new();
     for (at, piece) in pieces.iter().enumerate() {
         if let Some(slot) = piece.command.open_slot {

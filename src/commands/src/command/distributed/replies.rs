@@ -23,7 +23,7 @@ struct Placement {
     /// Whether the command was split by key, but must change nothing if a piece fails.
     is_atomic: bool,
     /// The index of the fragment of each piece.
-    fragments: SmallVec<[u16; 4]>,
+    fragments: SmallVec<u16, 4>,
 }
 
 /// Takes the first reply from `replies`.
@@ -108,7 +108,7 @@ impl Layout {
         }
         for Placement { gathering, fragments, .. } in &self.commands {
             let parts = fragments.iter().map(|&index| take(&mut replies[usize::from(index)]));
-            let parts: SmallVec<[&[u8]; 4]> = parts.collect::<Result<_, _>>()?;
+            let parts: SmallVec<&[u8], 4> = parts.collect::<Result<_, _>>()?;
             match (gathering, parts.iter().find(|part| part.starts_with(b"-"))) {
                 (_, Some(error)) => writer.out.extend_from_slice(error),
                 (Some(Gathering::Sum), None) => {

@@ -95,8 +95,8 @@ impl RequestWriter {
     /// Adds a command on the map with the logical id `name`.
     pub fn command(&mut self, name: MapId, args: &[&[u8]]) {
         let mut map = itoa::Buffer::new();
-        let mut words = SmallVec::<[&[u8]; 8]>::from_slice(&[map.format(name.0).as_bytes()]);
-        words.extend_from_slice(args);
+        let mut words = SmallVec::<&[u8], 8>::from(&[map.format(name.0).as_bytes()]);
+        words.extend_from_slice_copy(args);
         self.items.push(&words);
     }
 
@@ -111,7 +111,7 @@ impl RequestWriter {
     /// Calls `send` with `head`, followed by the words of the request.
     pub fn with_words<R>(&self, head: &[&[u8]], send: impl FnOnce(&[&[u8]]) -> R) -> R {
         let mut version = itoa::Buffer::new();
-        let mut words = SmallVec::<[&[u8]; 32]>::from_slice(head);
+        let mut words = SmallVec::<&[u8], 32>::from(head);
         words.extend([version.format(self.version.0).as_bytes(), &self.user]);
         words.extend(self.items.words());
         send(&words)
@@ -139,7 +139,7 @@ pub(super) struct Command<'a> {
     pub map: MapId,
     pub args: &'a [&'a [u8]],
     /// All keys that the command names, including the destination in another database.
-    pub keys: SmallVec<[Key<'a>; 2]>,
+    pub keys: SmallVec<Key<'a>, 2>,
     /// The slot in which the command may use keys that it does not name.
     pub open_slot: Option<Slot>,
     /// How the replies are combined, if the command may be split by key.
@@ -313,7 +313,7 @@ impl<'a> Command<'a> {
     fn new(map: MapId, args: &'a [&'a [u8]], table: &Table) -> Result<Command<'a>, CommandError> {
         let spec: &'static CommandSpec = resolve(args)?;
         let spread = table.spread_of(map);
-        let mut keys: SmallVec<[Key<'a>; 2]> = match spec.route {
+        let mut keys: SmallVec<Key<'a>, 2> = match spec.route {
             Route::Session(op) if is_answered_anywhere(op) => SmallVec::new(),
             Route::Session(_) | Route::Slot => return Err(not_allowed(spec)),
             _ if spec.flags.has(Flags::FENCED) => return Err(not_allowed(spec)),

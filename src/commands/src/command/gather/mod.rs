@@ -38,7 +38,7 @@ pub struct PartRequest<'g> {
     /// The partition at which the command runs.
     pub partition: PartitionId,
     /// The command's name and arguments.
-    pub args: SmallVec<[&'g [u8]; 8]>,
+    pub args: SmallVec<&'g [u8], 8>,
 }
 
 impl PartRequest<'_> {

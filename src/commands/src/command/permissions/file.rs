@@ -54,5 +54,5 @@ fn parse_line(text: &[u8]) -> Result<Option<User>, String> {
 
 /// The content of an ACL file that defines these users.
 pub fn format_acl_file(users: &[Arc<User>]) -> Vec<u8> {
-    users.iter().flat_map(|user| user.line().into_iter().chain([b'\n'])).collect()
+    users.iter().flat_map(|user| user.line().into_iter().chain(*b"\n")).collect()
 }

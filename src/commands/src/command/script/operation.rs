@@ -92,15 +92,15 @@ impl ScriptHeader {
             if self.writes { (&WRITE, b"WRITE") } else { (&READ, b"READ") };
         let (mut slot, mut version) = (itoa::Buffer::new(), itoa::Buffer::new());
         let slot = self.slot.map_or(ANY_SLOT, |number| slot.format(number.0).as_bytes());
-        let mut args = SmallVec::<[&[u8]; 32]>::new();
-        args.extend_from_slice(&[
+        let mut args = SmallVec::<&[u8], 32>::new();
+        args.extend_from_slice_copy(&[
             b"RD.EVAL",
             mode,
             slot,
             version.format(self.version.0).as_bytes(),
             user.as_bytes(),
         ]);
-        args.extend_from_slice(command);
+        args.extend_from_slice_copy(command);
         send(spec, &args)
     }
 }

@@ -40,7 +40,7 @@ pub(super) struct Reach {
     /// If set, the script may only use the keys of `slot`, and these keys of several slots, which it has declared.
     pub declared: Option<BTreeSet<Box<[u8]>>>,
     /// The beginning of the first key or pattern that is known to need `slot`. A group only helps if it contains that key too.
-    first_key: SmallVec<[u8; FIRST_KEY_BYTES]>,
+    first_key: SmallVec<u8, FIRST_KEY_BYTES>,
     /// The keys, or the beginning of the pattern, that the last refused command could not reach.
     refused: Vec<Box<[u8]>>,
 }
@@ -54,7 +54,7 @@ impl Reach {
     pub fn note(&mut self, key: &[u8]) {
         if self.first_key.is_empty() {
             let text: &[u8] = hashed_text(key);
-            self.first_key.extend_from_slice(&text[..text.len().min(FIRST_KEY_BYTES)]);
+            self.first_key.extend_from_slice_copy(&text[..text.len().min(FIRST_KEY_BYTES)]);
         }
     }
 

@@ -48,7 +48,7 @@ impl CommandList {
     }
 
     /// The command that begins with word number `at`; sets `at` to the beginning of the next one. `None` at the end.
-    pub fn next(&self, at: &mut usize) -> Option<SmallVec<[&[u8]; 8]>> {
+    pub fn next(&self, at: &mut usize) -> Option<SmallVec<&[u8], 8>> {
         let count = (*at < self.ends.len()).then(|| parse_integer(self.word(*at)))??;
         let first = *at + 1;
         *at = first + count as usize;

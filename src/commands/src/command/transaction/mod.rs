@@ -268,7 +268,7 @@ pub(super) fn has_changed(
     map: MapId,
 ) -> Result<bool, CommandError> {
     let counted = keys.lookups_and_hits();
-    for pair in watched.chunks_exact(2) {
+    for pair in watched.as_chunks::<2>().0 {
         let expected: Version = expected_version(pair[1], map)?;
         let version = keys.peek(KeyRef::new(map, pair[0])).map_or(0, |view| view.version.0);
         keys.set_lookups_and_hits(counted);

@@ -39,7 +39,7 @@ pub(super) enum Item<'a> {
 
 impl Item<'_> {
     fn append_to(&self, items: &mut Vec<u8>) {
-        *items = postcard::to_extend(self, std::mem::take(items)).expect("a vector grows as needed");
+        postcard::to_extend(self, items).expect("a vector grows as needed");
     }
 }
 

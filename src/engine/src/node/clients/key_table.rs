@@ -13,7 +13,7 @@ const BYTES_MAX: usize = 64 << 20;
 const ENTRY_BYTES: usize = 96;
 
 /// The connections that have read a key, in ascending order. Closed connections remain until the key is removed.
-pub(super) type Readers = SmallVec<[ConnectionId; 2]>;
+pub(super) type Readers = SmallVec<ConnectionId, 2>;
 type Keys = BTreeMap<Arc<[u8]>, Readers>;
 
 /// A bounded table of keys and their readers. As in Redis, the table does not distinguish databases.

@@ -18,7 +18,7 @@ pub struct Followers {
     is_replaceable: bool,
     /// True if a learner was attached beyond the commit position while there were eligible replicas.
     pub(in crate::partition) has_gap: bool,
-    list: SmallVec<[Follower; 1]>,
+    list: SmallVec<Follower, 1>,
     /// Earlier primaries and readers that may still serve reads on a lease from the local node.
     old_leases: Vec<OldLease>,
     /// Effects executed and not yet sent.

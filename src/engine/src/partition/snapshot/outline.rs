@@ -82,7 +82,7 @@ pub(super) fn describe(entry: &EntryView<'_>, from: &SortKey, bytes_max: usize) 
         bytes,
         digest,
     };
-    Some(Outlined { outline: postcard::to_stdvec(&outline).ok()?, range, bytes, next })
+    Some(Outlined { outline: postcard::to_vec(&outline).ok()?, range, bytes, next })
 }
 
 impl Outline<'_> {
@@ -101,7 +101,7 @@ impl Outline<'_> {
             }
             _ => {
                 let limit = ScanLimit { count, bytes: self.bytes };
-                old.collection(kind)?.large()?.read(&SortKey::from_slice(self.first), limit, &mut read);
+                old.collection(kind)?.large()?.read(&SortKey::from(self.first), limit, &mut read);
             }
         }
         let mut changes: Vec<u8> = Vec::with_capacity(read.len());

@@ -121,7 +121,7 @@ impl Overridden {
             let placed = held.iter_from(first).filter_map(|element| Some((sort_key_of(&element)?, element)));
             let later = placed.skip_while(|(sort_key, _)| **sort_key < **from);
             let mut added = later.take_while(|(sort_key, _)| **sort_key < **until).peekable();
-            let mut start = Some(SortKey::from_slice(from));
+            let mut start = Some(SortKey::from(&from[..]));
             while let Some(from) = &start.take() {
                 changes.clear();
                 while start.is_none()
@@ -129,9 +129,7 @@ impl Overridden {
                 {
                     packed::push(&Change::Put(element), &mut changes);
                     let next = added.peek().filter(|_| changes.len() >= part_bytes);
-                    start = next
-                        .and_then(|(next, _)| bounds::separator(&sort_key, next))
-                        .map(SortKey::from_slice);
+                    start = next.and_then(|(next, _)| bounds::separator(&sort_key, next)).map(SortKey::from);
                 }
                 let until: &[u8] = start.as_deref().unwrap_or(until);
                 let mut effects =

@@ -12,7 +12,7 @@ use ringdove_core::resp::{Proto, ReplyWriter};
 use smallvec::SmallVec;
 use std::collections::BTreeSet;
 
-type Paths<'a> = SmallVec<[&'a [u8]; 2]>;
+type Paths<'a> = SmallVec<&'a [u8], 2>;
 
 /// The options and the paths of JSON.GET. There is at least one path.
 pub(in crate::json) fn get_arguments<'a>(args: &[&'a [u8]]) -> Result<(Format<'a>, Paths<'a>), CommandError> {

@@ -16,7 +16,7 @@ pub(super) fn calculate(e: &mut Execution<'_, '_>, operation: Operation) -> Outc
     let operand: Number =
         Number::of(&Compact::parse(e.args[3])?.text).ok_or_else(|| CommandError::err("bad input number"))?;
     change(e, &mut |document, reply| {
-        let (mut edits, mut results) = (Edits::new(document), SmallVec::<[Option<Number>; 1]>::new());
+        let (mut edits, mut results) = (Edits::new(document), SmallVec::<Option<Number>, 1>::new());
         for node in path.distinct_matches(document)? {
             let result: Option<Number> =
                 node.number().map(|number| number.apply(operation, operand)).transpose()?;

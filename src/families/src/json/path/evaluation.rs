@@ -6,12 +6,12 @@ use crate::json::document::{Children, Document, Kind, Node, Place};
 use crate::json::number::Number;
 use crate::json::text::unquoted;
 use ringdove_commands::command::{CommandError, SKIP_STEPS};
-use smallvec::{SmallVec, smallvec};
+use smallvec::SmallVec;
 use std::cell::RefCell;
 use std::cmp::Ordering;
 use std::collections::BTreeSet;
 
-pub(super) type Matches<'a> = SmallVec<[Node<'a>; 1]>;
+pub(super) type Matches<'a> = SmallVec<Node<'a>, 1>;
 
 impl Path<'_> {
     /// The matches, in the order of RFC 9535.
@@ -72,7 +72,7 @@ impl<'d, 'a> Evaluation<'d, 'a> {
     }
 
     fn select(&mut self, from: Node<'a>, segments: &'a [Segment<'_>]) -> Result<Matches<'a>, CommandError> {
-        let (mut nodes, outer): (Matches<'a>, usize) = (smallvec![from], self.kept);
+        let (mut nodes, outer): (Matches<'a>, usize) = (SmallVec::from([from]), self.kept);
         for segment in segments {
             // The next node is the last one.
             let mut unvisited: Matches<'a> = std::mem::take(&mut nodes);

@@ -31,13 +31,13 @@ pub(in crate::json) struct Path<'p> {
     patterns: RefCell<Patterns>,
 }
 
-type Segments<'p> = SmallVec<[Segment<'p>; 2]>;
+type Segments<'p> = SmallVec<Segment<'p>, 2>;
 
 #[derive(Debug)]
 struct Segment<'p> {
     /// Whether the selectors also apply to all descendants, as after `..`.
     is_descendant: bool,
-    selectors: SmallVec<[Selector<'p>; 1]>,
+    selectors: SmallVec<Selector<'p>, 1>,
 }
 
 impl Segment<'_> {

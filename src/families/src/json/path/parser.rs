@@ -4,7 +4,7 @@ use super::{Condition, Operand, PATH_BYTES_MAX, Path, Query, Segment, Segments, 
 use crate::json::input::Compact;
 use crate::json::text::string_end;
 use ringdove_commands::command::CommandError;
-use smallvec::smallvec;
+use smallvec::SmallVec;
 use std::borrow::Cow;
 
 /// The most filters, parentheses and function calls that may enclose each other.
@@ -24,7 +24,7 @@ impl<'p> Path<'p> {
             Parser { text: text.as_bytes(), at: usize::from(!is_legacy || text == "."), nesting: 0 };
         let mut segments: Segments<'p> = Segments::new();
         if is_legacy && !text.starts_with(['.', '[']) {
-            segments.push(Segment { is_descendant: false, selectors: smallvec![parser.shorthand()?] });
+            segments.push(Segment { is_descendant: false, selectors: SmallVec::from([parser.shorthand()?]) });
         }
         parser.segments(&mut segments)?;
         match parser.at == text.len() {
@@ -88,13 +88,13 @@ impl<'p> Parser<'p> {
             let is_descendant: bool = self.accept("..");
             let has_dot: bool = is_descendant || self.accept(".");
             let selectors = if self.accept("[") {
-                let mut selectors = smallvec![self.selector()?];
+                let mut selectors = SmallVec::from([self.selector()?]);
                 while self.accept(",") {
                     selectors.push(self.selector()?);
                 }
                 self.expect("]").map(|()| selectors)?
             } else if has_dot {
-                smallvec![self.shorthand()?]
+                SmallVec::from([self.shorthand()?])
             } else {
                 return Ok(());
             };

@@ -18,7 +18,7 @@ pub(super) const OWN_FIELDS: u8 = 0;
 /// The most digits of a string that is stored as a number.
 const DIGITS_MAX: usize = 18;
 
-pub(super) type Buffer = SmallVec<[u8; 256]>;
+pub(super) type Buffer = SmallVec<u8, 256>;
 
 /// Appends the encoding of a field or a value.
 #[inline]
@@ -31,7 +31,7 @@ pub(super) fn push_text(text: &[u8], out: &mut Buffer) {
         return varint::write(number << 1 | 1, |byte| out.push(byte));
     }
     varint::write((text.len() as u64) << 1, |byte| out.push(byte));
-    out.extend_from_slice(text);
+    out.extend_from_slice_copy(text);
 }
 
 /// Takes the varint of the next string, and the bytes that belong to it.

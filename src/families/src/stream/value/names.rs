@@ -102,9 +102,9 @@ impl Deref for Name {
 }
 
 /// A name that ends with the name of a group or of a consumer.
-pub(super) fn joined(prefix: &[u8], text: &[u8]) -> SmallVec<[u8; 96]> {
-    let mut name = SmallVec::from_slice(prefix);
-    name.extend_from_slice(text);
+pub(super) fn joined(prefix: &[u8], text: &[u8]) -> SmallVec<u8, 96> {
+    let mut name = SmallVec::from(prefix);
+    name.extend_from_slice_copy(text);
     name
 }
 

@@ -25,14 +25,14 @@ impl Packed {
         let mut header = packed::Header::new();
         let [header, name, value] = packed::encode(change, &mut header);
         header.iter().for_each(|&byte| self.0.push(byte));
-        self.0.extend_from_slice(name);
+        self.0.extend_from_slice_copy(name);
         self.append(value);
     }
 
     #[inline]
     fn append(&mut self, bytes: &[u8]) {
         if !bytes.is_empty() {
-            self.0.extend_from_slice(bytes);
+            self.0.extend_from_slice_copy(bytes);
         }
     }
 

@@ -72,7 +72,7 @@ struct Parser<'a> {
     lua: &'a Lua,
     lexer: Lexer<'a>,
     /// The tables that enclose the next value, outermost first.
-    open: SmallVec<[(Table, Slot<'a>); 4]>,
+    open: SmallVec<(Table, Slot<'a>), 4>,
     depth_max: usize,
     array_metatable: Option<Table>,
 }

@@ -115,10 +115,12 @@ impl<'a> Lexer<'a> {
                 [_, b'n', ..] => ('\n', 2),
                 [_, b'f', ..] => ('\x0c', 2),
                 [_, b'r', ..] => ('\r', 2),
-                [_, b'u', ..] => match char::decode_utf16(rest.chunks_exact(6).map_while(code_unit)).next() {
-                    Some(Ok(character)) => (character, 6 * character.len_utf16()),
-                    _ => break "invalid unicode escape code",
-                },
+                [_, b'u', ..] => {
+                    match char::decode_utf16(rest.as_chunks().0.iter().map_while(code_unit)).next() {
+                        Some(Ok(character)) => (character, 6 * character.len_utf16()),
+                        _ => break "invalid unicode escape code",
+                    }
+                }
                 _ => break "invalid escape code",
             };
             unescaped.extend_from_slice(plain);
@@ -223,7 +225,7 @@ impl<'a> Lexer<'a> {
 }
 
 /// Parses an escape of the form `\uXXXX`.
-fn code_unit(escape: &[u8]) -> Option<u16> {
+fn code_unit(escape: &[u8; 6]) -> Option<u16> {
     let digits = escape.strip_prefix(b"\\u")?;
     digits.iter().try_fold(0, |unit, digit| Some(unit << 4 | (*digit as char).to_digit(16)? as u16))
 }

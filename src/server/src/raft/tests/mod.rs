@@ -382,10 +382,10 @@ fn the_largest_real_entries_fit() {
             last: ringdove_core::ids::Sequence(0),
         })
         .collect();
-    assert!(postcard::to_allocvec(&all).unwrap().len() <= ENTRY_BYTES_MAX);
+    assert!(postcard::to_vec(&all).unwrap().len() <= ENTRY_BYTES_MAX);
     let mut largest = table(Incarnation(1));
     for n in 0..1_000 {
         largest.members.insert(NodeId(n), member(n));
     }
-    assert!(postcard::to_allocvec(&largest).unwrap().len() <= TABLE_BYTES_MAX);
+    assert!(postcard::to_vec(&largest).unwrap().len() <= TABLE_BYTES_MAX);
 }

@@ -234,7 +234,7 @@ fn an_isolated_coordinator_reports_no_transaction_as_aborted() {
 fn ask_isolated_coordinator(seed: u64, mutation: Mutation) -> bool {
     let mut stage = Stage::new(seed, mutation);
     let Place { partition, primary, .. } = stage.a;
-    let id: Vec<u8> = postcard::to_stdvec(&(partition, stage.a.follower, 1u64)).expect("an id");
+    let id: Vec<u8> = postcard::to_vec(&(partition, stage.a.follower, 1u64)).expect("an id");
     let args: [&[u8]; 3] = [b"RD.TX", b"OUTCOME", &id];
     let ask = |stage: &mut Stage, number: u64| {
         let op = Op::new(SPEC, partition, MapId::TRANSACTIONS, Proto::Resp3, &args);

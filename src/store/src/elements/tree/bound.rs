@@ -37,7 +37,7 @@ impl Bound {
         if *bound == *sort_key {
             bound
         } else {
-            Bound { other: Some(Box::new(SortKey::from_slice(sort_key))), ..bound }
+            Bound { other: Some(Box::new(SortKey::from(sort_key))), ..bound }
         }
     }
 
@@ -59,7 +59,7 @@ impl Bound {
         let Some(key) = &mut self.other else { return };
         heap.offer_box(key);
         let bytes: usize = if key.spilled() { key.len() } else { 0 };
-        heap.offer(&mut **key, bytes, |it| it.as_ptr().addr(), |it| SortKey::from_slice(it));
+        heap.offer(&mut **key, bytes, |it| it.as_ptr().addr(), |it| SortKey::from(&it[..]));
     }
 
     #[inline]
@@ -85,7 +85,7 @@ impl Bound {
 impl Clone for Bound {
     fn clone(&self) -> Bound {
         // `SortKey::clone` would round the capacity up to a power of two.
-        Bound { head: self.head, other: self.other.as_deref().map(|key| Box::new(SortKey::from_slice(key))) }
+        Bound { head: self.head, other: self.other.as_deref().map(|key| Box::new(SortKey::from(&key[..]))) }
     }
 }
 

@@ -23,8 +23,8 @@ impl Order {
     pub fn range_key(self, element: &Element<'_>) -> Option<SortKey> {
         match self {
             Order::Hash => None,
-            Order::Name => Some(SortKey::from_slice(element.name)),
-            Order::Value => Some(SortKey::from_slice(&ranked(element))),
+            Order::Name => Some(SortKey::from(element.name)),
+            Order::Value => Some(SortKey::from(&ranked(element)[..])),
         }
     }
 }
@@ -37,13 +37,13 @@ impl Elements {
         let (mut from, mut until) = (sort_key_at(positions.start)?, sort_key_at(positions.end - 1)?);
         if from.len() > SHORT_BYTES_MAX {
             let below: SortKey = positions.start.checked_sub(1).and_then(sort_key_at).unwrap_or_default();
-            from = SortKey::from_slice(bounds::separator(&below, &from)?);
+            from = SortKey::from(bounds::separator(&below, &from)?);
         }
         if until.len() <= SHORT_BYTES_MAX {
             // Appending a zero byte gives the smallest sort key after the last element, which is the exclusive end.
             until.push(0);
         } else if positions.end < self.len() {
-            until = SortKey::from_slice(bounds::separator(&until, &sort_key_at(positions.end)?)?);
+            until = SortKey::from(bounds::separator(&until, &sort_key_at(positions.end)?)?);
         } else {
             until = Some(bounds::upper_bound(&until)).filter(|bound| *bound > until)?;
         }

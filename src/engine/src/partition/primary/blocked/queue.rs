@@ -27,7 +27,7 @@ pub(super) struct BlockedOp {
     pub op: OwnedOp,
     pub deadline_us: u64,
     /// The queues in which the operation waits, one for each of its keys.
-    pub queues: SmallVec<[WaitQueue; 1]>,
+    pub queues: SmallVec<WaitQueue, 1>,
     /// Whether the client's node is known to be alive.
     pub presence: Presence,
     /// When the operation is checked again, even if none of its keys is written. While the operation is queued, only

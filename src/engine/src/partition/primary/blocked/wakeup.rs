@@ -97,7 +97,7 @@ impl Blocked {
     fn next_pop(&mut self, cx: &mut Context<'_>, queue: &WaitQueue, elements: usize) -> Option<Position> {
         let key = queue.0;
         let now_us = cx.lane.view.now.mono_us;
-        let (mut kept, mut asked) = (0, SmallVec::<[(Position, Presence); 4]>::new());
+        let (mut kept, mut asked) = (0, SmallVec::<(Position, Presence), 4>::new());
         let mut next = None;
         let is_absent = |to: ReplyTo| matches!(to, ReplyTo::Node(node, _) if !cx.lane.peers.is_present(node));
         for position in self.wait_queue(queue) {

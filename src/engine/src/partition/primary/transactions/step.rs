@@ -14,7 +14,7 @@ use ringdove_core::dedup::RequestTag;
 use ringdove_core::ids::{MapId, PartitionId};
 use ringdove_core::resp::Proto;
 use serde::{Deserialize, Serialize};
-use smallvec::{SmallVec, smallvec};
+use smallvec::SmallVec;
 use std::collections::BTreeMap;
 
 /// The answer to `COMMIT`, `ABORT`, `RELEASE` and `PROBE`.
@@ -129,7 +129,7 @@ pub(super) fn encode(value: &impl Serialize) -> Vec<u8> {
 pub(super) fn encode_before(value: &impl Serialize, rest: &[u8]) -> Vec<u8> {
     match postcard::to_slice(value, &mut [0; 192]) {
         Ok(bytes) => [bytes, rest].concat(),
-        Err(_) => [&postcard::to_stdvec(value).expect("the length of every field is known"), rest].concat(),
+        Err(_) => [&postcard::to_vec(value).expect("the length of every field is known"), rest].concat(),
     }
 }
 
@@ -240,8 +240,8 @@ impl Sender {
     ) {
         let spec = if self.is_read { READ_SPEC } else { SPEC };
         let map: MapId = if overtakes { MapId::TRANSACTIONS } else { MapId(0) };
-        let mut args: SmallVec<[&[u8]; 32]> = smallvec![spec.name.as_bytes()];
-        args.extend_from_slice(words);
+        let mut args: SmallVec<&[u8], 32> = SmallVec::from([spec.name.as_bytes()]);
+        args.extend_from_slice_copy(words);
         let op = OwnedOp::new(&Op::new(spec, self.to, map, proto, &args), &lane.view.table.places);
         let (reply_to, deadline_us) = (call.reply_to(), lane.view.now.mono_us + patience_us);
         lane.outbox.send_step(Parked::new(
@@ -306,7 +306,7 @@ impl Vote {
             .map(|((&to, changes), bytes)| (to, changes.needs_memory, bytes.len()));
         let vote: Vec<u8> = Vote::Yes { has_changes, out_of_memory, foreign: foreign.collect() }.to_bytes();
         let parts = [&vote].into_iter().chain(&encoded).map(Vec::as_slice).chain([replies]);
-        parts.collect::<SmallVec<[&[u8]; 4]>>().concat()
+        parts.collect::<SmallVec<&[u8], 4>>().concat()
     }
 
     /// Decodes a vote, and returns it with the bytes that follow it. Returns `None` for an error.

@@ -28,7 +28,7 @@ pub(super) enum Part<'a> {
     /// Fields and values alternate in `pairs`.
     Entry {
         id: StreamId,
-        pairs: SmallVec<[&'a [u8]; 8]>,
+        pairs: SmallVec<&'a [u8], 8>,
     },
     Group {
         name: &'a [u8],
