@@ -17,7 +17,10 @@ pub fn current() -> PathBuf {
 /// The directory of the profile with which the caller was built, such as `target/debug`.
 pub fn build_directory() -> PathBuf {
     let caller: PathBuf = std::env::current_exe().expect("a program");
-    caller.parent().and_then(Path::parent).expect("a program below the target directory").to_owned()
+    // Cargo puts an example in `examples`, and a test or a benchmark some levels below `build`.
+    let is_in_profile = |path: &&Path| path.ends_with("examples") || path.ends_with("build");
+    let directory = caller.ancestors().find(is_in_profile).and_then(Path::parent);
+    directory.expect("a program below the target directory").to_owned()
 }
 
 /// Returns a command that runs `cargo build` in the project, if Cargo has started the caller.

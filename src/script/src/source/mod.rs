@@ -48,6 +48,9 @@ const DISABLED_BUILTINS: [&str; 12] = [
     "math.isinf",
     "math.isfinite",
 ];
+/// Luau also replaces calls of `pcall` and `xpcall`, whatever those lists say, unless the program assigns to these names.
+/// Every translation therefore begins with an assignment that never runs.
+const PROLOGUE: &str = "if false then pcall, xpcall = nil, nil end ";
 
 /// Luau's optimiser hashes a constant string wherever the string is used, which can take quadratic time. A program for
 /// which the optimiser might hash more than this is compiled without optimisation.

@@ -3,7 +3,7 @@
 use super::expression::Form;
 use super::lexer::{Kind, Lexer};
 use super::names::Names;
-use super::{JOIN, SELECT};
+use super::{JOIN, PROLOGUE, SELECT};
 
 /// How deeply blocks and expressions may be nested. Lua 5.1 has the same limit.
 const NESTING_MAX: usize = 200;
@@ -54,10 +54,9 @@ pub(super) struct Translation<'a> {
 
 pub(super) fn translate<'a>(source: &'a [u8], names: Names<'a>) -> Parsed<Translation<'a>> {
     let function = FunctionState { is_variadic: true, ..FunctionState::default() };
-    let out = Vec::with_capacity(source.len());
     let mut parser = Parser {
         token: Lexer::new(source)?,
-        out,
+        out: PROLOGUE.into(),
         out_line: 1,
         function,
         names,

@@ -234,11 +234,11 @@ fn an_accepted_loss_recovers_the_best_remaining_replica() {
     };
     assert!(stage.cluster.run_until(20 * SECOND_US, |cluster| !alone(cluster).is_empty()));
     stage.churn(at, 400_000);
+    stage.cluster.crash(dies);
+    // The last frames of the primary may still make a learner an in-sync replica. The other learners lose their records.
+    stage.cluster.run(100_000);
     let exposed = alone(&stage.cluster);
     assert!(!exposed.is_empty());
-    stage.cluster.crash(dies);
-    // The learners' records are lost as well, once the last frames have arrived.
-    stage.cluster.run(100_000);
     let learners: Vec<NodeId> =
         stage.nodes.iter().copied().filter(|&node| node != away && node != dies).collect();
     for node in learners {

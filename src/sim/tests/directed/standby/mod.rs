@@ -312,7 +312,7 @@ fn an_interrupted_switch_leaves_one_cluster_open() {
 fn only_the_role_of_the_source_decides_whether_an_interrupted_opening_is_completed() {
     for reopens_source in [false, true] {
         let mut stage = Stage::following(8, EngineConfig::default(), (4, 4));
-        stage.import.dies_before = |request| matches!(request, Request::Change(Change::Claim(_)));
+        stage.import.dies_before = |request| matches!(request, Request::Change(Change::Role(_)));
         stage.import.request_switch();
         stage.until("the source retires", |_, source| matches!(role(source), ClusterRole::Retired { .. }));
         stage.pass(1_000);
