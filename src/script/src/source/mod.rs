@@ -34,11 +34,13 @@ const JOINED_MAX: usize = 5;
 /// watchdog. These two lists prevent that for functions that the sandbox removes or replaces, or that can be slow.
 const GLOBALS_WITHOUT_BUILTINS: [&str; 7] =
     ["string", "bit32", "buffer", "integer", "vector", "typeof", "rawlen"];
-const DISABLED_BUILTINS: [&str; 12] = [
+const DISABLED_BUILTINS: [&str; 14] = [
     "tonumber",
     "tostring",
     "unpack",
     "table.unpack",
+    "table.create",
+    "table.clear",
     "math.log",
     "math.clamp",
     "math.sign",
