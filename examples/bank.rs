@@ -131,7 +131,8 @@ async fn main() -> Result<()> {
 /// Starts nodes until there are three, and waits until the cluster can lose any one of them.
 async fn grow(nodes: &mut Vec<Node>) -> Result<()> {
     while nodes.len() < 3 {
-        let mut builder = Node::builder().ephemeral_ports().partitions(16);
+        let mut builder =
+            Node::builder().ephemeral_ports().admin_address("127.0.0.1:0".parse()?).partitions(16);
         for node in nodes.iter() {
             builder = builder.seed(&node.client_address().to_string())?;
         }

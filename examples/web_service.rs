@@ -197,7 +197,7 @@ async fn main() -> Result<(), Box<dyn Error>> {
     tracing_subscriber::fmt().with_env_filter("warn").with_writer(std::io::stderr).init();
     let listener = TcpListener::bind(arguments.http).await?;
 
-    let mut builder = Node::builder().quic_address(arguments.quic).without_resp().without_admin();
+    let mut builder = Node::builder().quic_address(arguments.quic);
     for seed in &arguments.seed {
         builder = builder.seed(seed)?;
     }

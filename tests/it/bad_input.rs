@@ -238,7 +238,7 @@ fn garbage_on_the_admin_port() {
     ] {
         assert_eq!(http::ask(admin, method, path).unwrap().status, status, "{method} {path}");
     }
-    let endless = format!("GET / HTTP/1.1\r\nHost: a\r\nX: {}\r\n\r\n", "x".repeat(2 << 20));
+    let endless = format!("GET / HTTP/1.1\r\nHost: localhost\r\nX: {}\r\n\r\n", "x".repeat(2 << 20));
     let _ = http::send(admin, endless.as_bytes());
     assert_eq!(http::get(admin, "/healthz").unwrap().status, 200);
     patient.check();

@@ -96,7 +96,12 @@ fn a_client_id_names_a_connection_at_any_node() {
 
 #[tokio::test]
 async fn a_pause_delays_the_writes_of_an_embedded_node() {
-    let node = ringdove::Node::builder().ephemeral_ports().start().await.unwrap();
+    let node = ringdove::Node::builder()
+        .ephemeral_ports()
+        .resp_address("127.0.0.1:0".parse().unwrap())
+        .start()
+        .await
+        .unwrap();
     let (map, address) = (node.open::<str, u64>("counts").await.unwrap(), node.addresses().resp);
     let say = |command: &'static str| {
         let ask = move || match Resp::connect(address).unwrap().words(command).unwrap() {

@@ -399,3 +399,29 @@ fn a_log_level_of_another_name_does_not_silence_the_log() {
         lines.wait_for(expected);
     }
 }
+
+#[test]
+fn subcommands_find_a_node_through_its_configuration_file() {
+    let _permit = permit();
+    let directory = tempfile::tempdir().unwrap();
+    let [secret, file, backup] =
+        ["secret", "ringdove.toml", "all.rdb"].map(|name| directory.path().join(name));
+    std::fs::write(&secret, "correct horse battery staple").unwrap();
+    let node = ringdove_testkit::process::start(&["--secret-file", secret.to_str().unwrap()]);
+    node.serve();
+    let text =
+        format!("quic = '0.0.0.0:{}'\nadmin = '{}'\nsecret-file = {secret:?}", node.quic.port(), node.admin);
+    std::fs::write(&file, text).unwrap();
+    for words in
+        [&["backup", backup.to_str().unwrap()][..], &["status"], &["top", "--once"], &["call", "PING"]]
+    {
+        let by_flag = ringdove().args(words).arg("--config").arg(&file).output().unwrap();
+        let _ = std::fs::remove_file(&backup);
+        let by_variable = ringdove().args(words).env("RINGDOVE_CONFIG", &file).output().unwrap();
+        assert!(by_flag.status.success() && by_variable.status.success(), "{by_flag:?} {by_variable:?}");
+    }
+    std::fs::remove_file(&secret).unwrap();
+    let refusal = ringdove().args(["count", "--config"]).arg(&file).output().unwrap().stderr;
+    let refusal = String::from_utf8_lossy(&refusal);
+    assert!(refusal.contains("ringdove.toml: cannot read the secret file"), "{refusal}");
+}

@@ -22,7 +22,8 @@ const PATIENCE: Duration = Duration::from_secs(60);
 type Counts = Map<str, u64, LocalCaller>;
 
 async fn start() -> (Node, Counts) {
-    let node = Node::builder().ephemeral_ports().start().await.unwrap();
+    let any = "127.0.0.1:0".parse().unwrap();
+    let node = Node::builder().quic_address(any).resp_address(any).admin_address(any).start().await.unwrap();
     let map = node.open("counts").await.unwrap();
     (node, map)
 }
@@ -233,10 +234,7 @@ async fn handles_keep_their_maps_when_the_node_changes_its_cluster() -> Result<(
     their_prices.set("key", &2).await?;
     cluster.nodes[0].stop(PATIENCE);
     cluster.nodes[1].signal(Signal::STOP);
-    let mut config = NodeConfig::default();
-    let any = "127.0.0.1:0".parse().unwrap();
-    (config.quic, config.resp, config.admin) = (cluster.nodes[0].quic, any, any);
-    let node = Node::builder().config(config).partitions(8).start().await.unwrap();
+    let node = Node::builder().quic_address(cluster.nodes[0].quic).partitions(8).start().await.unwrap();
     let carts = node.open::<str, u64>("carts").await?;
     let sessions = node.open::<str, u64>("sessions").await?;
     assert_eq!((carts.id(), sessions.id()), (their_sessions.id(), their_prices.id()));

@@ -27,7 +27,7 @@ fn free_address() -> SocketAddr {
 fn any_clone_shuts_a_node_down_and_only_the_last_one_drops_it() {
     let _permit = permit();
     block_on(async {
-        let first = builder().start().await?;
+        let first = builder().admin_address(free_address()).start().await?;
         let second = builder().seed(&first.client_address().to_string())?.start().await?;
         let map = second.open::<u32, u32>("map").await?;
         drop(first.clone());
@@ -105,10 +105,45 @@ fn a_node_listens_where_its_builder_says_and_keeps_its_data() {
 }
 
 #[test]
+fn a_node_opens_no_tcp_port_unless_its_program_asks() {
+    let _permit = permit();
+    block_on(async {
+        let loaded = NodeConfig::load(None, Default::default(), [])?;
+        for builder in [Node::builder(), Node::builder().config(loaded)] {
+            let node = builder.quic_address(free_address()).partitions(8).start().await?;
+            assert_eq!([node.addresses().resp.port(), node.addresses().admin.port()], [0, 0]);
+        }
+        let node = builder().start().await?;
+        assert_eq!([node.addresses().resp.port(), node.addresses().admin.port()], [0, 0]);
+        Ok(())
+    });
+}
+
+#[test]
+fn settings_that_would_be_dropped_are_refused() {
+    block_on(async {
+        let with = |config| Node::builder().config(config);
+        for (builder, reason) in [
+            (with(NodeConfig { resp: free_address(), ..NodeConfig::default() }), "`opens_resp` is false"),
+            (with(NodeConfig { admin: free_address(), ..NodeConfig::default() }), "`opens_admin` is false"),
+            (
+                Node::builder().name("a").zone("z").config(NodeConfig::default()),
+                "earlier calls of `name`, `zone`:",
+            ),
+        ] {
+            let refusal = builder.ephemeral_ports().start().await.unwrap_err().to_string();
+            assert!(refusal.contains(reason), "{refusal}");
+        }
+        Ok(())
+    });
+}
+
+#[test]
 fn a_node_without_tcp_ports_serves_redis_clients_through_another_node() {
     let _permit = permit();
     block_on(async {
-        let config = NodeConfig { resp_redirect: true, ..NodeConfig::default() };
+        let config =
+            NodeConfig { resp_redirect: true, opens_resp: true, opens_admin: true, ..NodeConfig::default() };
         let open = Node::builder().config(config).ephemeral_ports().partitions(8).start().await?;
         // Both listeners would fail at this address.
         let taken: SocketAddr = open.addresses().resp;
@@ -149,14 +184,12 @@ fn make_mistakes() {
     block_on(async {
         let config =
             NodeConfig { eviction: ringdove::config::EvictionPolicy::AllKeysLru, ..NodeConfig::default() };
-        let builder = Node::builder().seed(&free_address().to_string())?.zone("z").config(config);
+        let builder = Node::builder().config(config).resp_address(free_address());
         let node = builder.ephemeral_ports().partitions(8).max_memory(0).start().await?;
         node.open::<str, ()>("joined").await?;
         Resp::connect(node.addresses().resp)?.words("ACL SETUSER shop on >secret ~* +@read +@write")?;
         let config = ClientConfig::new([node.client_address().to_string()]);
         let client = Client::connect(config.login("shop", "secret")).await?;
-        let _tidy =
-            Node::builder().config(NodeConfig::default()).ephemeral_ports().partitions(8).start().await?;
 
         let (first, other) = (MapOptions::new().ttl(MINUTE), MapOptions::new().idle(MINUTE));
         for name in ["same", "by_node", "by_client"] {
@@ -183,8 +216,6 @@ fn settings_without_effect_cause_one_warning_each() {
     let log = String::from_utf8_lossy(&output.stdout);
     assert!(output.status.success(), "{log}{}", String::from_utf8_lossy(&output.stderr));
     for (phrase, count) in [
-        ("has discarded", 1),
-        ("earlier calls of `seed`, `zone`:", 1),
         ("has no effect without a memory limit", 1),
         ("map=\"same\"", 0),
         ("map=\"by_node\"", 1),

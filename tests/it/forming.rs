@@ -88,10 +88,8 @@ fn all_kinds_of_early_commands_wait_for_a_new_node() {
     let _permit = permit();
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
     runtime.block_on(async {
-        let mut config = NodeConfig::default();
-        let [quic, resp, admin] = [(); 3].map(|()| SocketAddr::from(([127, 0, 0, 1], free_port())));
-        (config.quic, config.resp, config.admin) = (quic, resp, admin);
-        let node = Node::builder().config(config).partitions(8).start().await.unwrap();
+        let [quic, resp] = [(); 2].map(|()| SocketAddr::from(([127, 0, 0, 1], free_port())));
+        let node = Node::builder().quic_address(quic).resp_address(resp).partitions(8).start().await.unwrap();
         let [mut waiting, mut leaving] = [(); 2].map(|()| Resp::connect(resp).unwrap());
         waiting.send(b"CLUSTER SLOTS\r\nSET a 1\r\n").unwrap();
         leaving.send(b"RPUSH left 1\r\n").unwrap();

@@ -88,7 +88,8 @@ async fn quic_clients_keep_to_the_budget() {
 async fn embedded_calls_wait_for_the_budget() {
     let _busy = busy_permits();
     let config = ringdove::config::NodeConfig { work_bytes_max: 1 << 20, ..Default::default() };
-    let builder = Node::builder().config(config).ephemeral_ports();
+    let builder =
+        Node::builder().config(config).ephemeral_ports().resp_address("127.0.0.1:0".parse().unwrap());
     let node = builder.clone().start().await.unwrap();
     let _other = builder.seed(&node.addresses().quic.to_string()).unwrap().start().await.unwrap();
     let (mut resp, value) = (Resp::connect(node.addresses().resp).unwrap(), vec![b'v'; 100_000]);

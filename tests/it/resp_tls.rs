@@ -1,8 +1,8 @@
-//! Tests TLS for Redis clients: the supported protocol versions, and the reporting of failed handshakes.
+//! Tests TLS for Redis clients: the supported protocol versions, certificates of clients, and the reporting of failed handshakes.
 
 use ringdove_client::pki::{Role, files};
 use ringdove_testkit::permits::permit;
-use ringdove_testkit::process::start_with;
+use ringdove_testkit::process::{Signal, start_with};
 use ringdove_testkit::wait::eventually;
 use ringdove_testkit::{http, tls};
 use std::io::{Read, Write};
@@ -53,5 +53,61 @@ fn both_tls_versions_work_and_failed_handshakes_are_reported() {
         assert!(matches!(&about[..], [line] if line.contains("last_reason=")), "{about:#?}");
         assert_eq!(tls::ask(node.resp, &ours, rustls::ALL_VERSIONS, "CONFIG RESETSTAT").unwrap(), "+OK\r\n");
         eventually("INFO begins anew, metrics don't", Duration::from_secs(20), || told(0));
+    }
+}
+
+fn answers_ping(mut stream: impl Read + Write) -> bool {
+    let mut reply = [0; 7];
+    stream.write_all(b"PING\r\n").and_then(|()| stream.read_exact(&mut reply)).is_ok()
+        && reply == *b"+PONG\r\n"
+}
+
+#[test]
+fn each_mode_admits_exactly_its_clients() {
+    let _permit = permit();
+    let directory = tempfile::tempdir().unwrap();
+    let [nodes, clients, foreign] = ["nodes", "clients", "foreign"].map(|name| directory.path().join(name));
+    [&nodes, &clients, &foreign].into_iter().for_each(|authority| files::init(authority).unwrap());
+    let mut issue = std::process::Command::new(ringdove_testkit::program::current());
+    issue.args(["certs", "issue", "a", "--host", "db.example", "--host", "127.0.0.1", "--dir"]).arg(&nodes);
+    assert!(issue.output().unwrap().status.success());
+    let [known, stranger] = [&clients, &foreign].map(|it| files::issue(it, "client", Role::Client).unwrap());
+    let (certs, authorities) = (nodes.join("a"), directory.path().join("clients.pem"));
+    let (own, ca) =
+        (format!("--certs {}", certs.display()), format!("--resp-tls-ca-cert {}", authorities.display()));
+    let separate = format!("--resp-tls-cert {0}/node.pem --resp-tls-key {0}/node.key", certs.display());
+
+    // Whether the node admits a client without TLS, one without a certificate, a known one, and a stranger.
+    for (flags, expected) in [
+        (format!("--resp-tls {ca} {own}"), [false, false, true, false]),
+        (format!("--resp-tls {ca} {separate}"), [false, false, true, false]),
+        (
+            format!("--resp-tls optional {ca} --resp-tls-auth-clients optional {own}"),
+            [true, true, true, false],
+        ),
+        (format!("--resp-tls optional {separate}"), [true, true, true, true]),
+    ] {
+        std::fs::copy(clients.join(files::CA_CERTIFICATE), &authorities).unwrap();
+        let node = start_with(&Vec::from_iter(flags.split(' ')), |_| ());
+        node.serve();
+        let admits = |version, name, identity| {
+            answers_ping(tls::connect_as(node.resp, &nodes, &[version], name, identity).unwrap())
+        };
+        for (version, name) in
+            [(&rustls::version::TLS12, "db.example"), (&rustls::version::TLS13, "127.0.0.1")]
+        {
+            let [anonymous, known, stranger] =
+                [None, Some(&*known), Some(&*stranger)].map(|it| admits(version, name, it));
+            let plain = answers_ping(TcpStream::connect(node.resp).unwrap());
+            assert_eq!([plain, anonymous, known, stranger], expected, "{flags} {version:?}");
+        }
+        assert!(!admits(&rustls::version::TLS13, "other.example", Some(&known)));
+
+        std::fs::copy(foreign.join(files::CA_CERTIFICATE), &authorities).unwrap();
+        node.signal(Signal::HUP);
+        eventually("the node has the new authority", Duration::from_secs(20), || {
+            let found = [&known, &stranger].map(|it| admits(&rustls::version::TLS13, "db.example", Some(it)));
+            (found == [expected[3], true]).then_some(()).ok_or(format!("{flags}: {found:?}"))
+        });
     }
 }

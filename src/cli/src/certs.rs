@@ -4,7 +4,7 @@ use crate::screen;
 use crate::{Failure, Outcome};
 use clap::Subcommand;
 use ringdove_client::pki::{Role, Trust, files};
-use ringdove_server::config::{self, Credentials};
+use ringdove_server::config::{self, Credentials, HostName, NodeAccess};
 use std::path::PathBuf;
 use std::process::ExitCode;
 
@@ -26,6 +26,9 @@ pub enum CertsCommand {
         /// Issue a client certificate, which allows sending commands but not joining the cluster
         #[arg(long)]
         client: bool,
+        /// DNS name or IP address under which Redis clients reach the node with --resp-tls; may be repeated
+        #[arg(long, value_name = "NAME", conflicts_with = "client")]
+        host: Vec<HostName>,
     },
     /// Print the certificate of the authority that the cluster's secret yields. It is not secret, and lets a Rust client
     /// that logs in as a user recognize the nodes
@@ -48,7 +51,7 @@ pub fn run(command: CertsCommand) -> Outcome {
         CertsCommand::Authority { secret_file } => {
             let credentials: Credentials = match secret_file {
                 Some(path) => Credentials::choose(Some(&path), None, None)?,
-                None => config::client_credentials(std::env::vars_os())?,
+                None => NodeAccess::find(None, std::env::vars_os())?.credentials().map_err(Failure)?,
             };
             let Credentials::Secret(secret) = credentials else {
                 return Err(Failure(
@@ -58,16 +61,13 @@ pub fn run(command: CertsCommand) -> Outcome {
             };
             Trust::authority_of(&secret)?
         }
-        CertsCommand::Issue { dir, name, client } => {
-            let role = if client { Role::Client } else { Role::Node };
-            let directory = files::issue(&dir, &name, role)?;
-            let directory = directory.display();
-            match role {
-                Role::Client => format!("next: ringdove get KEY --certs {directory}\n"),
-                Role::Node => {
-                    format!("next: copy {directory} to the node; ringdove node --certs {directory} …\n")
-                }
-            }
+        CertsCommand::Issue { dir, name, client: true, .. } => {
+            format!("next: ringdove get KEY --certs {}\n", files::issue(&dir, &name, Role::Client)?.display())
+        }
+        CertsCommand::Issue { dir, name, host, .. } => {
+            let hosts: Vec<String> = host.into_iter().map(|HostName(host)| host).collect();
+            let directory: PathBuf = files::issue_for_hosts(&dir, &name, &hosts)?;
+            format!("next: copy {0} to the node; ringdove node --certs {0} …\n", directory.display())
         }
     };
     screen::show(&text, false)?;

@@ -5,14 +5,15 @@ use clap::Args;
 use ringdove_client::pki::{Role, Trust};
 use ringdove_client::{Client, ClientConfig};
 use ringdove_core::resp::Reply;
-use ringdove_server::config::{self, Credentials, HostPort, Millis};
+use ringdove_server::config::{self, Credentials, HostPort, Millis, NodeAccess};
 use std::path::PathBuf;
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 /// How to reach the cluster.
 #[derive(Args, Clone)]
 pub struct Connection {
-    /// QUIC address of any member; may be repeated [default: 127.0.0.1:7379]
+    /// QUIC address of any member; may be repeated [default: that of this machine's node, or 127.0.0.1:7379]
     #[arg(long, value_name = "HOST:PORT", help_heading = "Connection")]
     quic: Vec<HostPort>,
     /// File with the cluster's secret (or RINGDOVE_SECRET_FILE, or the secret itself in RINGDOVE_SECRET)
@@ -21,9 +22,15 @@ pub struct Connection {
     /// Directory with ca.pem, client.pem and client.key, instead of a secret (or RINGDOVE_CERTS)
     #[arg(long, value_name = "DIR", value_parser = config::path(), help_heading = "Connection")]
     certs: Option<PathBuf>,
+    /// Configuration file of this machine's node, which supplies the address and the credentials that no flag gives [default:
+    /// RINGDOVE_CONFIG, or /etc/ringdove/ringdove.toml if it exists]
+    #[arg(long, value_name = "FILE", value_parser = config::path(), help_heading = "Connection")]
+    config: Option<PathBuf>,
     /// How long to keep retrying before the command fails
     #[arg(long, value_name = "TIME", default_value = "10s", help_heading = "Connection")]
     timeout: Millis,
+    #[arg(skip)]
+    local_node: OnceLock<Result<Arc<NodeAccess>, String>>,
 }
 
 impl Connection {
@@ -34,12 +41,22 @@ impl Connection {
         Ok(ClientConfig::new(self.addresses()).trust(self.trust()?).deadline(self.timeout()))
     }
 
-    /// Loads the credentials named by the flags, or else by the environment.
+    /// The settings of this machine's node, which are read when they are first needed.
+    pub fn local_node(&self) -> Result<&NodeAccess, Failure> {
+        let find = || NodeAccess::find(self.config.clone(), std::env::vars_os());
+        let found = self.local_node.get_or_init(|| find().map(Arc::new).map_err(|error| error.to_string()));
+        found.as_deref().map_err(|reason| Failure(reason.clone()))
+    }
+
+    /// Loads the credentials named by the flags, or else by the settings of this machine's node.
     ///
-    /// Fails if the secret or the certificates can't be used.
+    /// Fails if the secret or the certificates can't be used, or if those settings are needed and invalid.
     pub fn trust(&self) -> Result<Trust, Failure> {
+        if self.quic.is_empty() {
+            self.local_node()?;
+        }
         let credentials = match (self.secret_file.as_deref(), self.certs.as_deref()) {
-            (None, None) => config::client_credentials(std::env::vars_os())?,
+            (None, None) => self.local_node()?.credentials().map_err(Failure)?,
             (secret_file, certs) => Credentials::choose(secret_file, None, certs)?,
         };
         Ok(credentials.trust(Role::Client)?)
@@ -72,15 +89,15 @@ impl Connection {
         !self.quic.is_empty() || self.secret_file.is_some() || self.certs.is_some()
     }
 
-    /// The given addresses, or the default one.
+    /// The given addresses, or that of this machine's node.
     pub fn seeds(&self) -> String {
         self.addresses().join(", ")
     }
 
-    /// The given addresses, or the default one, as a list.
+    /// The given addresses, or that of this machine's node, as a list. The list is empty only if [`trust`](Self::trust) fails.
     pub fn addresses(&self) -> Vec<String> {
         match self.quic.as_slice() {
-            [] => vec!["127.0.0.1:7379".to_owned()],
+            [] => self.local_node().into_iter().map(|node| node.quic.to_string()).collect(),
             seeds => seeds.iter().map(HostPort::to_string).collect(),
         }
     }

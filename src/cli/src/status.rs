@@ -26,9 +26,10 @@ const MIGRATIONS_SHOWN: usize = 12;
 
 #[derive(clap::Args)]
 pub struct StatusArgs {
-    /// Any node's admin address, which needs no secret. It is used unless --quic, --secret-file or --certs is given
-    #[arg(long, value_name = "HOST:PORT", default_value = "127.0.0.1:9379", conflicts_with_all = ["quic", "secret_file", "certs"])]
-    admin: HostPort,
+    /// Any node's admin address, which needs no secret. It is used unless --quic, --secret-file or --certs is given [default: that of this
+    /// machine's node, or 127.0.0.1:9379]
+    #[arg(long, value_name = "HOST:PORT", conflicts_with_all = ["quic", "secret_file", "certs"])]
+    admin: Option<HostPort>,
     /// Print the JSON response of /v1/cluster
     #[arg(long)]
     json: bool,
@@ -62,7 +63,11 @@ pub fn run(args: StatusArgs) -> Outcome {
 /// Gets the JSON of `/v1/cluster`.
 async fn fetch(args: &StatusArgs) -> Result<Vec<u8>, Failure> {
     if !args.connection.is_given() {
-        return Ok(http::get(&args.admin.to_string(), "/v1/cluster").await?);
+        let admin: String = match &args.admin {
+            Some(admin) => admin.to_string(),
+            None => args.connection.local_node()?.admin.to_string(),
+        };
+        return Ok(http::get(&admin, "/v1/cluster").await?);
     }
     let mut node = OneNode::connect_any(&args.connection).await?;
     let json = node.json(&[STATUS], args.connection.timeout()).await;

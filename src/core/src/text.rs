@@ -32,7 +32,7 @@ pub fn items(text: &str) -> impl Iterator<Item = &str> {
 }
 
 /// The text within one pair of brackets. `[a],[b]` has none, because its first bracket closes early.
-pub(crate) fn enclosed(text: &str, open: char, close: char) -> Option<&str> {
+fn enclosed(text: &str, open: char, close: char) -> Option<&str> {
     let inner: &str = text.strip_prefix(open)?.strip_suffix(close)?;
     let step = |depth: u64, it: char| (depth + u64::from(it == open)).checked_sub((it == close).into());
     inner.chars().try_fold(0, step).map(|_| inner)

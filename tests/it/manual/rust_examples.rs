@@ -198,8 +198,6 @@ let node = ringdove::Node::builder()
     .seed("10.0.0.3:7379")?
     .secret_file("/etc/shop/secret")?
     .data_directory("/var/lib/shop/ringdove")   // optional: keeps the data when all programs stop
-    .without_resp()
-    .without_admin()
     .start()
     .await?;
 Ok(())

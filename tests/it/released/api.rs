@@ -443,6 +443,8 @@ fn configurations_are_written_and_checked() {
         resp: loopback,
         quic: loopback,
         admin: loopback,
+        opens_resp: true,
+        opens_admin: true,
         advertise: None,
         credentials: Credentials::Development,
         require_pass: Some(Password::new("word")),
@@ -605,8 +607,8 @@ fn nodes_that_cannot_start_say_why() {
     let runtime = tokio::runtime::Builder::new_current_thread().build().expect("a runtime");
     let taken = std::net::TcpListener::bind("127.0.0.1:0").expect("a free port");
     let taken = taken.local_addr().map(|address| (taken, address)).expect("an address");
-    let config = NodeConfig { resp: taken.1, ..NodeConfig::default() };
-    let config = NodeConfig { quic: ([127, 0, 0, 1], 0).into(), admin: ([127, 0, 0, 1], 0).into(), ..config };
+    let config = NodeConfig { resp: taken.1, opens_resp: true, ..NodeConfig::default() };
+    let config = NodeConfig { quic: ([127, 0, 0, 1], 0).into(), ..config };
     let started: Result<Node, NodeError> =
         runtime.block_on(embed::NodeBuilder::default().config(config).start());
     match started.expect_err("the port is taken") {
@@ -646,7 +648,6 @@ fn layers_of_settings_are_written_out() {
         secret_file: path(),
         certs: path(),
         require_pass_file: path(),
-        resp_tls: Some(Switch(true)),
         resp_tls_cert: path(),
         resp_tls_key: path(),
         max_memory: Some(ByteSize(0)),

@@ -178,7 +178,9 @@ fn programs_use_nodes_clients_and_maps() {
     std::fs::write(file.path(), "correct horse battery staple").expect("a file");
     let runtime = tokio::runtime::Runtime::new().expect("a runtime");
     runtime.block_on(async {
-        let builder: NodeBuilder = Node::builder().config(NodeConfig::default()).ephemeral_ports();
+        let builder: NodeBuilder = Node::builder()
+            .config(NodeConfig { opens_resp: true, ..NodeConfig::default() })
+            .ephemeral_ports();
         let builder: Result<NodeBuilder, SecretError> =
             builder.cluster("doves").name("one").zone("z").secret_file(file.path());
         let builder = builder.expect("a secret").partitions(8).max_memory(64 << 20).threads(2);

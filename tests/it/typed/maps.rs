@@ -420,11 +420,9 @@ fn handles_find_their_maps_in_a_cluster_that_has_restarted_without_its_data() {
         let options = MapOptions::new().ttl(MINUTE);
         let visits = client.open::<str, u64>("visits").await?;
         let accounts = client.open::<str, u64>("accounts").options(options).await?;
-        let mut config = ringdove::config::NodeConfig::default();
-        (config.quic, config.resp, config.admin) =
-            (node.client_address(), "127.0.0.1:0".parse()?, "127.0.0.1:0".parse()?);
+        let quic = node.client_address();
         node.shutdown().await;
-        let node = Node::builder().config(config).partitions(8).start().await?;
+        let node = Node::builder().quic_address(quic).partitions(8).start().await?;
         let others = [node.open::<str, u64>("first").await?, node.open::<str, u64>("visits").await?];
         assert_eq!(others[0].id(), visits.id());
 

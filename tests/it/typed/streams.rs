@@ -122,7 +122,8 @@ with_both!(streams_and_groups_deliver_entries, |caller| use_stream(caller.open("
 #[test]
 fn the_read_of_a_redis_client_ends_when_it_disconnects() {
     let _permit = permit();
-    block_on(async { Ok(disconnect_while_blocked(&Node::builder().ephemeral_ports().start().await?)?) });
+    let builder = Node::builder().ephemeral_ports().resp_address("127.0.0.1:0".parse().unwrap());
+    block_on(async { Ok(disconnect_while_blocked(&builder.start().await?)?) });
 }
 
 #[test]

@@ -96,10 +96,12 @@ impl Authority {
     }
 
     /// Generates a key and signs a certificate for it. `name` becomes the common name, which is only informational.
+    /// The certificate is valid for `hosts`, and for the name of its role.
     pub(super) fn issue(
         &self,
         role: Role,
         name: &str,
+        hosts: &[String],
         now: SystemTime,
         validity: Duration,
     ) -> Result<Issued, rcgen::Error> {
@@ -110,7 +112,7 @@ impl Authority {
             }
             Role::Client => (CLIENT_NAME, vec![ExtendedKeyUsagePurpose::ClientAuth]),
         };
-        let mut params = CertificateParams::new(vec![san.to_owned()])?;
+        let mut params = CertificateParams::new([&[san.to_owned()], hosts].concat())?;
         params.distinguished_name = distinguished_name(name);
         params.not_before = backdated(now).into();
         params.not_after = (now + validity).into();

@@ -107,7 +107,7 @@ mod tests {
         let mut roots = RootCertStore::empty();
         roots.add(authority.certificate().clone()).unwrap();
         for role in [Role::Node, Role::Client] {
-            let chain = [authority.issue(role, "a", now, 90 * DAY).unwrap().certificate];
+            let chain = [authority.issue(role, "a", &[], now, 90 * DAY).unwrap().certificate];
             for roots in [&roots, &RootCertStore::empty()] {
                 assert_eq!(accepted_until(roots, &chain), Some(now + 90 * DAY));
             }

@@ -77,6 +77,18 @@ pub fn init(dir: &Path) -> Result<(), FilesError> {
 /// # Errors
 /// Returns [`FilesError`] if `dir` has no authority, `name` is not allowed, or the files already exist.
 pub fn issue(dir: &Path, name: &str, role: Role) -> Result<PathBuf, FilesError> {
+    issue_with(dir, name, role, &[])
+}
+
+/// Like [`issue`], for a node whose certificate also has the DNS names or IP addresses `hosts`, which Redis clients verify.
+///
+/// # Errors
+/// Fails in the same cases as [`issue`], and if a host is not ASCII.
+pub fn issue_for_hosts(dir: &Path, name: &str, hosts: &[String]) -> Result<PathBuf, FilesError> {
+    issue_with(dir, name, Role::Node, hosts)
+}
+
+fn issue_with(dir: &Path, name: &str, role: Role, hosts: &[String]) -> Result<PathBuf, FilesError> {
     let allowed = |b: u8| b.is_ascii_alphanumeric() || b"-_.".contains(&b);
     if !(1..=64).contains(&name.len()) || name.starts_with('.') || !name.bytes().all(allowed) {
         return Err(FilesError::Name);
@@ -88,7 +100,8 @@ pub fn issue(dir: &Path, name: &str, role: Role) -> Result<PathBuf, FilesError> 
     let authority = Authority::from_der(trusted[0].clone(), &authority_key).map_err(|_| {
         key_file.invalid("the private key is not an Ed25519, ECDSA or RSA key in PKCS #8 format")
     })?;
-    let issued = authority.issue(role, name, SystemTime::now(), ISSUED_VALIDITY).map_err(sign_failed)?;
+    let issued =
+        authority.issue(role, name, hosts, SystemTime::now(), ISSUED_VALIDITY).map_err(sign_failed)?;
     // If the authority was created with other tools, its certificate and key may not match. Detect that before
     // deployment.
     let key = PrivateKeyDer::Pkcs8(issued.key.serialize_der().into());
@@ -140,6 +153,27 @@ pub fn public_server_config(
         .and_then(|builder| builder.with_no_client_auth().with_single_cert(chain, key));
     let config = config.map_err(|error| FilesError::Tls(TlsError::Rustls(error)))?;
     Ok((config, valid_until))
+}
+
+/// Returns a server configuration with the certificate of `config`, which verifies the certificates of clients against the authorities
+/// in a PEM file. With `admits_anonymous`, clients may also show no certificate.
+///
+/// # Errors
+/// Fails if the file is missing or malformed.
+#[doc(hidden)]
+pub fn verifying_clients(
+    config: rustls::ServerConfig,
+    authorities: &Path,
+    admits_anonymous: bool,
+) -> Result<rustls::ServerConfig, FilesError> {
+    let file = PemFile::read(authorities)?;
+    let verifier = super::trust::roots_of(file.certificates()?)
+        .and_then(|roots| super::trust::client_verifier(&roots, admits_anonymous))
+        .map_err(|error| file.invalid(error.to_string()))?;
+    let builder = rustls::ServerConfig::builder_with_provider(super::trust::provider())
+        .with_protocol_versions(super::trust::PUBLIC_VERSIONS)
+        .map_err(TlsError::Rustls)?;
+    Ok(builder.with_client_cert_verifier(verifier).with_cert_resolver(config.cert_resolver))
 }
 
 fn names(role: Role) -> (&'static str, &'static str) {

@@ -153,7 +153,7 @@ impl Trust {
     pub fn for_tests(issuer: u8, trusted: &[u8], age: Duration) -> Trust {
         let authority = |seed: u8| Authority::from_seed(&[seed; 32]).unwrap();
         let day = Duration::from_secs(24 * 3_600);
-        let issued = authority(issuer).issue(Role::Node, "test", SystemTime::now() - age, day).unwrap();
+        let issued = authority(issuer).issue(Role::Node, "test", &[], SystemTime::now() - age, day).unwrap();
         let key = PrivateKeyDer::Pkcs8(PrivatePkcs8KeyDer::from(issued.key.serialize_der()));
         let key = CertifiedKey::from_der(vec![issued.certificate], key, &provider()).unwrap();
         let mut roots = RootCertStore::empty();
@@ -210,7 +210,7 @@ impl Trust {
     /// Returns [`TlsError::NotANode`] if this process has a client certificate.
     pub fn server_config(&self) -> Result<ServerConfig, TlsError> {
         let identity = self.identity(Role::Node, "ringdove node")?;
-        let verifier = client_verifier(&self.roots)?;
+        let verifier = client_verifier(&self.roots, true)?;
         let mut config = ServerConfig::builder_with_provider(provider())
             .with_protocol_versions(&[&rustls::version::TLS13])?
             .with_client_cert_verifier(verifier)
@@ -314,7 +314,7 @@ impl Renewed {
         name: &str,
         now: SystemTime,
     ) -> Result<(SystemTime, Arc<CertifiedKey>), TlsError> {
-        let issued = authority.issue(role, name, now, VALIDITY)?;
+        let issued = authority.issue(role, name, &[], now, VALIDITY)?;
         let key = PrivateKeyDer::Pkcs8(PrivatePkcs8KeyDer::from(issued.key.serialize_der()));
         let key = CertifiedKey::from_der(authority.chain_of(issued.certificate), key, &provider())?;
         Ok((now, Arc::new(key)))
@@ -381,13 +381,13 @@ fn acceptable_role(roots: &Arc<RootCertStore>, chain: &[CertificateDer<'static>]
     let refused = |why: String| TlsError::Unacceptable(why);
     let (first, intermediates) =
         chain.split_first().ok_or_else(|| refused("there is no certificate in the file".into()))?;
-    client_verifier(roots)?
+    client_verifier(roots, true)?
         .verify_client_cert(first, intermediates, UnixTime::now())
         .map_err(|error| refused(error.to_string()))?;
     peer_role(chain).ok_or_else(|| refused(format!("it names neither {NODE_NAME} nor {CLIENT_NAME}")))
 }
 
-fn roots_of(authorities: Vec<CertificateDer<'static>>) -> Result<Arc<RootCertStore>, TlsError> {
+pub(super) fn roots_of(authorities: Vec<CertificateDer<'static>>) -> Result<Arc<RootCertStore>, TlsError> {
     let mut roots = RootCertStore::empty();
     for authority in authorities {
         roots.add(authority).map_err(|error| TlsError::Authority(error.to_string()))?;
@@ -395,9 +395,12 @@ fn roots_of(authorities: Vec<CertificateDer<'static>>) -> Result<Arc<RootCertSto
     Ok(Arc::new(roots))
 }
 
-fn client_verifier(roots: &Arc<RootCertStore>) -> Result<Arc<dyn ClientCertVerifier>, TlsError> {
-    WebPkiClientVerifier::builder_with_provider(roots.clone(), provider())
-        .allow_unauthenticated()
+pub(super) fn client_verifier(
+    roots: &Arc<RootCertStore>,
+    admits_anonymous: bool,
+) -> Result<Arc<dyn ClientCertVerifier>, TlsError> {
+    let builder = WebPkiClientVerifier::builder_with_provider(roots.clone(), provider());
+    if admits_anonymous { builder.allow_unauthenticated() } else { builder }
         .build()
         .map_err(|error| TlsError::Authority(error.to_string()))
 }

@@ -1,12 +1,9 @@
 //! Reads the text form of a list of key groups.
 //!
-//! A cluster can never change its list, so a slip in the text must not turn a word or a whole list into one useless prefix.
-//!
-//! A doubtful text is not refused, not even by a node that forms a cluster, because a restarted member without a data directory can
-//! form a provisional cluster before it returns to its own.
+//! A cluster can never change its list, so a text that may contain a slip is refused. The error names the likely meaning.
 
 use super::{JOB_QUEUES, KeyGroups};
-use crate::text::{cleaned, enclosed, items};
+use crate::text::{Quoted, cleaned, items};
 use std::str::FromStr;
 
 const DEFAULT: &str = "default";
@@ -27,8 +24,7 @@ impl FromStr for KeyGroups {
         if let Some(list) = cleaned(text).strip_prefix(EXACT).and_then(|rest| rest.strip_suffix('}')) {
             return KeyGroups::new(list.split(',').map(String::from).collect());
         }
-        let list = enclosed(cleaned(text), '(', ')').filter(|it| it.to_ascii_lowercase().contains(DEFAULT));
-        let mut words: Vec<&str> = items(list.unwrap_or(text)).flat_map(meant_words).collect();
+        let mut words: Vec<&str> = items(text).flat_map(meant_words).collect();
         match words[..] {
             [] if !text.contains('[') => {
                 return Err(
@@ -39,10 +35,23 @@ impl FromStr for KeyGroups {
             [only] if is_any(only, &["true", "yes", "on"]) => words = vec![DEFAULT],
             _ => {}
         }
-        of_words(&words).map_err(|reason| {
+        check_items(text).and_then(|()| of_words(&words)).map_err(|reason| {
             format!("{reason}. `exact{{A,B}}` takes each item between the commas literally")
         })
     }
+}
+
+/// Refuses an item that may be a prefix, but may as well be a comment, a variable, or a slip around the word `default`.
+fn check_items(text: &str) -> Result<(), String> {
+    let is_variable = |name: &str| name.bytes().all(|it| it.is_ascii_uppercase() || it == b'_');
+    items(text).try_for_each(|item| match meant_words(item)[..] {
+        _ if item.starts_with('#') => Err(format!("{} may begin a comment", Quoted(item))),
+        _ if item.strip_prefix('$').is_some_and(is_variable) => {
+            Err(format!("{} may be a variable that nothing has expanded", Quoted(item)))
+        }
+        [word] if word.eq_ignore_ascii_case(item) => Ok(()),
+        ref words => Err(format!("{} may be a slip for {}", Quoted(item), Quoted(&words.join(",")))),
+    })
 }
 
 fn of_words(words: &[&str]) -> Result<KeyGroups, String> {

@@ -45,13 +45,10 @@ fn lists_are_parsed_and_checked() {
 }
 
 #[test]
-fn lists_are_read_as_they_were_meant() {
-    let both: &[&str] = &[
-        "Default,shop:",
-        "default;shop:",
-        "default shop:,",
-        "[default,shop:]",
-        r#"["DEFAULT", "shop:"]"#,
+fn lists_are_read_as_they_were_meant_or_refused() {
+    let both: &[&str] =
+        &["Default,shop:", "default;shop:", "default shop:,", "[default,shop:]", r#"["DEFAULT", "shop:"]"#];
+    for slip in [
         "defaults,shop:",
         "defualt,shop:",
         "shop:|defalt",
@@ -63,7 +60,12 @@ fn lists_are_read_as_they_were_meant() {
         "=default,shop:",
         "default，shop:",
         "default， shop:",
-    ];
+        "default,shop: # for the carts",
+        "default,$SHOP_GROUPS",
+    ] {
+        let refusal: String = slip.parse::<KeyGroups>().unwrap_err();
+        assert!(refusal.contains(" may ") && refusal.contains("exact{"), "{slip}: {refusal}");
+    }
     for (meant, texts) in
         [("default,shop:", both), ("none", &["None", "false", "[]"]), ("default", &["true"])]
     {
@@ -78,6 +80,8 @@ fn lists_are_read_as_they_were_meant() {
         "a|b",
         "default|",
         "nonce",
+        "$sys:",
+        "a#b",
         "no,on",
         "a[1]",
         "[a-c]:,[x]",
@@ -90,7 +94,7 @@ fn lists_are_read_as_they_were_meant() {
 
 #[test]
 fn every_list_has_a_text_that_produces_it() {
-    for list in ["Default,shop:", "default;shop:", "[a,b]", "[x]", "off", "a:,b:"] {
+    for list in ["Default,shop:", "default;shop:", "[a,b]", "[x]", "off", "a:,b:", "#a:", "defaults"] {
         let groups = KeyGroups::new(list.split(',').map(String::from).collect()).unwrap();
         assert_eq!(groups.to_string().parse().as_ref(), Ok(&groups));
         let advice: String = remedy(groups.as_slice(), Some("z:"));

@@ -6,6 +6,7 @@
 mod capacity;
 mod connections;
 pub mod findings;
+mod hosts;
 mod links;
 mod memory;
 mod metrics;
@@ -29,6 +30,7 @@ pub use status::{
     ThreadView, WaitingView,
 };
 
+use crate::config::HostName;
 use crate::scheduler;
 use axum::Router;
 use axum::extract::{Request, State};
@@ -37,9 +39,12 @@ use axum::middleware::{self, Next};
 use axum::response::{Html, IntoResponse, Json, Response};
 use axum::routing::get;
 use connections::AdminListener;
+use hosts::Hosts;
 use hyper::server::conn::http1;
 use hyper_util::rt::TokioIo;
 use hyper_util::service::TowerToHyperService;
+use std::net::Ipv4Addr;
+use std::sync::Arc;
 use std::time::Duration;
 use tokio::net::TcpListener;
 use tokio::sync::{mpsc, oneshot};
@@ -76,9 +81,12 @@ pub enum AdminRequest {
 /// The channel to the node.
 pub type AdminSource = mpsc::Sender<AdminRequest>;
 
-/// Accepts connections, and serves each of them in a task of the [`scheduler`]. Never returns.
-pub async fn serve(listener: TcpListener, source: AdminSource) {
-    let (mut listener, service) = (AdminListener::new(listener), TowerToHyperService::new(router(source)));
+/// Accepts connections, and serves each of them in a task of the [`scheduler`]. Never returns. `names` are
+/// the [`admin_hosts`](crate::config::NodeConfig::admin_hosts).
+pub async fn serve(listener: TcpListener, names: Vec<HostName>, source: AdminSource) {
+    let hosts = Hosts::new(listener.local_addr().map_or(Ipv4Addr::LOCALHOST.into(), |at| at.ip()), names);
+    let (mut listener, service) =
+        (AdminListener::new(listener), TowerToHyperService::new(router(hosts, source)));
     loop {
         let stream = TokioIo::new(listener.accept().await);
         let connection = http1::Builder::new().serve_connection(stream, service.clone());
@@ -88,7 +96,7 @@ pub async fn serve(listener: TcpListener, source: AdminSource) {
     }
 }
 
-fn router(source: AdminSource) -> Router {
+fn router(hosts: Hosts, source: AdminSource) -> Router {
     Router::new()
         .route("/", get(|| async { Html(PAGE) }))
         .route("/healthz", get(|| async { "ok\n" }))
@@ -99,13 +107,14 @@ fn router(source: AdminSource) -> Router {
         .route("/v1/history", get(history))
         .fallback(|| async { (StatusCode::NOT_FOUND, "not found\n") })
         .method_not_allowed_fallback(|| async { (StatusCode::METHOD_NOT_ALLOWED, "GET only\n") })
-        .layer(middleware::from_fn(guard))
+        .layer(middleware::from_fn_with_state(Arc::new(hosts), guard))
         .with_state(source)
 }
 
-/// Refuses everything but reads, and sets the security headers of every answer.
-async fn guard(request: Request, next: Next) -> Response {
+/// Refuses everything but reads for the server's own hosts, and sets the security headers of every answer.
+async fn guard(State(hosts): State<Arc<Hosts>>, request: Request, next: Next) -> Response {
     let mut response = match *request.method() {
+        _ if !hosts.admit(request.headers()) => (StatusCode::FORBIDDEN, hosts::REFUSAL).into_response(),
         Method::GET | Method::HEAD => next.run(request).await,
         _ => (StatusCode::METHOD_NOT_ALLOWED, [(header::ALLOW, "GET, HEAD")], "GET only\n").into_response(),
     };

@@ -13,15 +13,16 @@ async fn start(nodes: usize) -> SocketAddr {
 async fn start_with(source: AdminSource) -> SocketAddr {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let address = listener.local_addr().unwrap();
-    tokio::task::spawn_local(serve(listener, source));
+    tokio::task::spawn_local(serve(listener, vec!["Proxy.example".parse().unwrap()], source));
     address
 }
 
 /// Sends a request. Returns the response's status line and headers in lower case, and its body.
 async fn request(address: SocketAddr, method: &str, path: &str) -> (String, String) {
     let mut stream = TcpStream::connect(address).await.unwrap();
-    let text =
-        format!("{method} {path} HTTP/1.1\r\nhost: x\r\nconnection: close\r\ncontent-length: 0\r\n\r\n");
+    let text = format!(
+        "{method} {path} HTTP/1.1\r\nhost: localhost\r\nconnection: close\r\ncontent-length: 0\r\n\r\n"
+    );
     stream.write_all(text.as_bytes()).await.unwrap();
     let mut answer = String::new();
     stream.read_to_string(&mut answer).await.unwrap();
@@ -154,5 +155,47 @@ async fn serve_the_page() {
     tokio::spawn(fake::answer(number("RINGDOVE_TEST_NODES", 3) as usize, requests));
     let listener = TcpListener::bind(("127.0.0.1", number("RINGDOVE_TEST_PORT", 9379) as u16)).await.unwrap();
     let duration = Duration::from_secs(number("RINGDOVE_TEST_SECONDS", 60));
-    let _elapsed = tokio::time::timeout(duration, serve(listener, source)).await;
+    let _elapsed = tokio::time::timeout(duration, serve(listener, Vec::new(), source)).await;
+}
+
+#[tokio::test(flavor = "local")]
+async fn foreign_host_names_are_refused() {
+    let address = start(3).await;
+    let own = ["127.0.0.1", "127.0.0.1:9379", "[::1]:80", "LOCALHOST:1", "localhost.", "proxy.example:443"];
+    let foreign = [
+        "pages.example",
+        "localhost.pages.example",
+        "127.0.0.1.pages.example:80",
+        "a.proxy.example",
+        "",
+        "\u{e9}",
+    ];
+    for (hosts, status) in [(own, "200"), (foreign, "403")] {
+        for (host, path) in hosts.into_iter().flat_map(|host| [(host, "/"), (host, "/v1/cluster")]) {
+            let mut stream = TcpStream::connect(address).await.unwrap();
+            stream
+                .write_all(format!("GET {path} HTTP/1.0\r\nHost: {host}\r\n\r\n").as_bytes())
+                .await
+                .unwrap();
+            let mut answer = String::new();
+            stream.read_to_string(&mut answer).await.unwrap();
+            assert_eq!(answer.split(' ').nth(1), Some(status), "{host}");
+            assert_eq!(answer.contains("--admin-host"), status == "403", "{host}");
+        }
+    }
+}
+
+#[test]
+fn only_loopback_addresses_check_hosts_by_default() {
+    let foreign = [(header::HOST, HeaderValue::from_static("pages.example"))].into_iter().collect();
+    for (listener, names, admits) in [
+        ("127.0.0.2", "", false),
+        ("::ffff:127.0.0.1", "", false),
+        ("0.0.0.0", "", true),
+        ("10.0.0.1", "a", false),
+    ] {
+        let hosts = Hosts::new(listener.parse().unwrap(), names.parse().into_iter().collect());
+        assert_eq!(hosts.admit(&foreign), admits, "{listener}");
+        assert!(hosts.admit(&Default::default()));
+    }
 }

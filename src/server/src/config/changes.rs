@@ -40,7 +40,7 @@ pub fn change_of(key: &str) -> Change {
         "stream_node_max_entries" => Change::AtCluster(STREAM_BLOCK_LEN),
         "slowlog_log_slower_than" => Change::AtNode(SLOWER_THAN),
         "slowlog_max_len" => Change::AtNode(SLOW_LEN_MAX),
-        "certs" | "resp_tls_cert" | "resp_tls_key" => Change::File,
+        "certs" | "resp_tls_cert" | "resp_tls_key" | "resp_tls_ca_cert" => Change::File,
         // `CONFIG SET requirepass` changes the password on one node only, until the file is read again.
         "require_pass_file" => Change::File,
         "max_memory" => Change::AtNode("maxmemory"),

@@ -1,5 +1,6 @@
 //! The credentials for peers and QUIC clients, and the password of the RESP port. Neither ever appears in messages.
 
+use super::{Conflict, conflict};
 use ringdove_client::pki::{Role, Secret, SecretError, TlsError, Trust, files};
 use ringdove_core::text::{shown_path, utf8};
 use std::fmt;
@@ -75,6 +76,18 @@ impl Credentials {
         }
     }
 
+    /// Refuses a secret for a node if a template seems to have added a comment to it. A previous secret may have one.
+    pub(super) fn check(&self) -> Result<(), Conflict> {
+        match self {
+            Credentials::Secret(secret) if secret.has_comment() => conflict(
+                "secret_file",
+                "a line of the secret looks like a comment, but every line would be part of the secret: remove the comment. If a \
+                 cluster already runs with this secret, also pass the unchanged file as --previous-secret-file",
+            ),
+            _ => Ok(()),
+        }
+    }
+
     /// Builds the TLS credentials for a node or a client. For `Certificates`, this reads the certificate files.
     ///
     /// # Errors
@@ -96,21 +109,20 @@ impl Credentials {
 pub struct Password {
     bytes: Zeroizing<Vec<u8>>,
     file: Option<PathBuf>,
-    /// Why the file may not mean what its author intended.
-    warning: Option<String>,
 }
 
 impl Password {
     /// Creates a password from its bytes.
     pub fn new(bytes: impl Into<Vec<u8>>) -> Password {
-        Password { bytes: Zeroizing::new(bytes.into()), file: None, warning: None }
+        Password { bytes: Zeroizing::new(bytes.into()), file: None }
     }
 
-    /// Reads a password from the first line of a file, without the white space around it.
+    /// Reads a password from a file of one line, without the white space around it.
     ///
     /// # Errors
     ///
-    /// Returns an error message if the file can't be read, is too long, or has an empty first line.
+    /// Returns an error message if the file can't be read, is too long, has an empty first line, or has a comment or
+    /// further lines.
     pub fn read(path: &Path) -> Result<Password, String> {
         let shown = shown_path(path);
         let shown = shown.display();
@@ -129,19 +141,13 @@ impl Password {
         if line.is_empty() {
             return Err(format!("the first line of {shown} is empty"));
         }
-        // A warning must not tell the reader of the log how the password begins.
-        let warning: Option<String> = (lines.any(|line| !line.is_empty()) || line.starts_with(b"# ")).then(|| {
-            format!(
-                "the first line of {shown} is the password, even if that line is a comment, and any further lines are \
-                 ignored: leave only the password in the file"
-            )
-        });
-        Ok(Password { bytes: Zeroizing::new(line.to_vec()), file: Some(path.to_owned()), warning })
-    }
-
-    /// A warning if the password's file has a comment, or lines that are ignored.
-    pub(crate) fn warning(&self) -> Option<&str> {
-        self.warning.as_deref()
+        // The message must not tell its reader how the password begins.
+        if lines.any(|line| !line.is_empty()) || line.starts_with(b"# ") {
+            return Err(format!(
+                "{shown} has a comment or several lines, so the password is in doubt: leave only the password in the file"
+            ));
+        }
+        Ok(Password { bytes: Zeroizing::new(line.to_vec()), file: Some(path.to_owned()) })
     }
 
     /// Reloads the password from `path` while the node is running.

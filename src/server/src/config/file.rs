@@ -75,7 +75,8 @@ fn shown(line: &str, key: Option<&str>) -> String {
     let named = key.or_else(|| name_in(line).filter(|name| known(name).is_some()));
     let setting = named.and_then(|name| known(name).or_else(|| misspelt(name)));
     let is_of_secret = |setting: &str| {
-        setting.ends_with("_file") || matches!(setting, "certs" | "resp_tls_cert" | "resp_tls_key")
+        setting.ends_with("_file")
+            || matches!(setting, "certs" | "resp_tls_cert" | "resp_tls_key" | "resp_tls_ca_cert")
     };
     let is_harmless = setting.is_some_and(|setting| !is_of_secret(setting))
         && line

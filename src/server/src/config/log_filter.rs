@@ -1,7 +1,7 @@
 //! Prepares the value of `--log` for `EnvFilter`.
 //!
-//! `EnvFilter` treats any word that isn't one of its level names as a target, and then logs nothing else. [`translated`]
-//! prevents a word such as `warning` from silencing the log.
+//! `EnvFilter` treats any word that isn't one of its level names as a target, and then logs nothing else. A word such as
+//! `warning` is therefore [`translated`], and [`unknown_words`] are refused.
 
 use tracing::level_filters::LevelFilter;
 
@@ -9,15 +9,9 @@ use tracing::level_filters::LevelFilter;
 const TARGETS: [&str; 9] =
     ["ringdove", "openraft", "foca", "quinn", "rustls", "tokio", "axum", "hyper", "tracing"];
 
-/// Rewrites a filter for `EnvFilter` by translating level aliases such as `warning`. Unknown words are kept, because
-/// they may be targets of an embedding program. If the filter has an unknown word but no level, `info` is added as the
-/// default level.
+/// Rewrites a filter for `EnvFilter` by translating level aliases such as `warning`.
 pub fn translated(filter: &str) -> String {
-    let mut directives: Vec<&str> = filter.split(',').map(|word| level(word).unwrap_or(word)).collect();
-    if unknown_words(filter).next().is_some() && !filter.split(',').any(|word| level(word).is_some()) {
-        directives.insert(0, "info");
-    }
-    directives.join(",")
+    filter.split(',').map(|word| level(word).unwrap_or(word)).collect::<Vec<&str>>().join(",")
 }
 
 /// The bare words that are neither levels nor known targets.
@@ -56,7 +50,7 @@ mod tests {
             ("3", "3", 0),
             ("ringdove", "ringdove", 0),
             ("my_program=debug", "my_program=debug", 0),
-            ("loud", "info,loud", 1),
+            ("loud", "loud", 1),
             ("warn,loud", "warn,loud", 1),
         ] {
             assert_eq!(

@@ -5,6 +5,7 @@
 //!
 //! - `credentials`: secrets and certificates;
 //! - `clients`: the Unix socket and Sentinel;
+//! - `tls`: TLS for Redis clients;
 //! - `redis_parameters`: keyspace events, streams and the slow log;
 //! - `tuning`: the parameters of Redis that are only remembered;
 //! - `acl_file`: the file of users;
@@ -12,6 +13,7 @@
 //! - `values`: the types of individual settings (sizes, durations, addresses);
 //! - `settings`: the optional settings that one source provides;
 //! - `sources`: the precedence of the sources, and the origin of each value;
+//! - `access`: what the command line reads of a node's settings;
 //! - `variables` and `file`: the parsers for the environment and the configuration file;
 //! - `names`: the names of settings, suggestions for misspelt names, and the replacements of removed settings;
 //! - `redis_conf`: the settings that correspond to the directives of Redis;
@@ -19,6 +21,7 @@
 //! - `warnings`: settings that are risky or without effect;
 //! - `changes`: how each setting can be changed in a running cluster.
 
+mod access;
 mod acl_file;
 mod changes;
 mod clients;
@@ -32,6 +35,7 @@ mod settings;
 mod sources;
 mod sync;
 mod threads;
+mod tls;
 pub(crate) mod tuning;
 mod values;
 mod variables;
@@ -47,9 +51,10 @@ pub use settings::Settings;
 pub use sources::Origin;
 pub use sync::SyncMode;
 pub use threads::ThreadCount;
+pub use tls::{Requirement, RespTls, TlsClients};
 pub use values::{
-    Bounded, ByteSize, HostPort, Label, LineFormat, ListenAddress, LogFilter, Millis, PartitionCount,
-    ServerMode, Switch,
+    Bounded, ByteSize, HostName, HostPort, Label, LineFormat, ListenAddress, LogFilter, Millis,
+    PartitionCount, ServerMode, Switch,
 };
 
 #[cfg(any(test, feature = "clap"))]
@@ -59,9 +64,10 @@ pub use settings::path;
 /// Internal items that the command line uses.
 #[doc(hidden)]
 pub use self::{
+    access::NodeAccess,
     changes::{Change, change_of},
     names::{place_of_secret, removed},
-    variables::{client_credentials, ignored_variables},
+    variables::ignored_variables,
 };
 
 pub use crate::journal::SyncPolicy;
@@ -75,20 +81,22 @@ use ringdove_engine::config::EngineConfig;
 use ringdove_store::ARENA_BYTES_MAX;
 use sources::Sources;
 use std::ffi::OsString;
-use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr};
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 /// The smallest limit on memory that is accepted, in bytes: a smaller one is most likely a forgotten unit.
 const MEMORY_BYTES_MIN: u64 = 1 << 20;
 const WORK_BYTES_DEFAULT: u64 = 32 << 20;
+pub(crate) const RESP_DEFAULT: SocketAddr = SocketAddr::new(IpAddr::V4(Ipv4Addr::LOCALHOST), 6379);
+pub(crate) const ADMIN_DEFAULT: SocketAddr = SocketAddr::new(IpAddr::V4(Ipv4Addr::LOCALHOST), 9379);
 
 /// The longest idle time that TCP keepalive supports on Linux, in seconds.
 const KEEPALIVE_S_MAX: u64 = 32_767;
 
 /// The configuration with which a node starts.
 ///
-/// [`NodeConfig::default`] describes a single node on loopback with the built-in development secret.
+/// [`NodeConfig::default`] describes a single node with the built-in development secret, which opens only its QUIC port on loopback.
 /// [`NodeConfig::load`] validates the configuration that it returns. If you change fields yourself, call
 /// [`check`](NodeConfig::check) afterwards.
 ///
@@ -126,11 +134,14 @@ pub struct NodeConfig {
     pub quic: SocketAddr,
     /// Where the admin HTTP server listens.
     pub admin: SocketAddr,
-    /// Whether the node listens at `resp`. If it does not, Redis clients still reach its keys through any other node, and the cluster
-    /// names another node in its place to clients of Redis Cluster and of Sentinel.
+    /// Whether the node listens at `resp`; false by default. If it does not, Redis clients still reach its keys through any other node,
+    /// and the cluster names another node in its place to clients of Redis Cluster and of Sentinel.
     pub opens_resp: bool,
-    /// Whether the node listens at `admin`.
+    /// Whether the node listens at `admin`; false by default.
     pub opens_admin: bool,
+    /// The names under which the admin server answers, besides `localhost` and IP addresses. If the list is empty and `admin` is no
+    /// loopback address, the server answers under every name.
+    pub admin_hosts: Vec<HostName>,
     /// The QUIC address that other nodes and clients should use; its host is advertised for RESP and admin too.
     pub advertise: Option<HostPort>,
     /// The address that Redis clients are told to use, if it differs from `resp`.
@@ -166,6 +177,8 @@ pub struct NodeConfig {
     pub acl_file: Option<AclFile>,
     /// TLS on the RESP port.
     pub resp_tls: RespTls,
+    /// Which clients the RESP port admits if it has TLS.
+    pub tls_clients: TlsClients,
     /// The kind of server that `INFO`, `HELLO` and `CLUSTER` describe.
     pub announce_mode: ServerMode,
     /// Whether to answer RESP clients with `MOVED` instead of forwarding their commands.
@@ -232,23 +245,6 @@ pub struct NodeConfig {
     pub log_format: LineFormat,
 }
 
-/// The TLS mode of the RESP port.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub enum RespTls {
-    /// Plain TCP.
-    #[default]
-    Off,
-    /// TLS with the node's own certificate.
-    NodeCertificate,
-    /// TLS with a separate certificate.
-    Files {
-        /// The PEM file with the certificate chain.
-        cert: PathBuf,
-        /// The PEM file with the certificate's private key.
-        key: PathBuf,
-    },
-}
-
 /// Limits for clients: sizes, connections and waiting time.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Limits {
@@ -276,7 +272,6 @@ impl Default for Limits {
 impl Default for NodeConfig {
     fn default() -> NodeConfig {
         let engine = EngineConfig::default();
-        let loopback = |port| SocketAddr::from((Ipv4Addr::LOCALHOST, port));
         NodeConfig {
             seeds: Vec::new(),
             cluster_name: None,
@@ -291,11 +286,12 @@ impl Default for NodeConfig {
             },
             key_groups: KeyGroups::job_queues(),
             weight: 100,
-            resp: loopback(6379),
-            quic: loopback(7379),
-            admin: loopback(9379),
-            opens_resp: true,
-            opens_admin: true,
+            resp: RESP_DEFAULT,
+            quic: (Ipv4Addr::LOCALHOST, 7379).into(),
+            admin: ADMIN_DEFAULT,
+            opens_resp: false,
+            opens_admin: false,
+            admin_hosts: Vec::new(),
             advertise: None,
             advertise_resp: None,
             advertise_resp_name: None,
@@ -312,6 +308,7 @@ impl Default for NodeConfig {
             require_pass: None,
             acl_file: None,
             resp_tls: RespTls::Off,
+            tls_clients: TlsClients::default(),
             announce_mode: ServerMode::Cluster,
             resp_redirect: false,
             local_keyspace: false,
@@ -416,7 +413,7 @@ impl NodeConfig {
     /// name.
     ///
     /// `config` is the file named by `--config`; without it `RINGDOVE_CONFIG` may name one. Unlike `ringdove node`,
-    /// the result has no data directory unless a setting names one.
+    /// the result has no data directory, Redis port or admin port unless a setting names one.
     ///
     /// # Errors
     ///
@@ -430,23 +427,25 @@ impl NodeConfig {
         NodeConfig::checked(&Sources::merge(config, flags, environment)?, false)
     }
 
-    /// Like [`NodeConfig::load`], for `ringdove node`, which has a default data directory.
+    /// Like [`NodeConfig::load`], for `ringdove node`, which opens all its ports and has a default data directory.
     #[doc(hidden)]
     pub fn load_for_program(
         config: Option<PathBuf>,
         flags: Settings,
         environment: impl IntoIterator<Item = (OsString, OsString)>,
     ) -> Result<NodeConfig, ConfigError> {
-        let sources = Sources::merge(config, flags, environment)?;
-        NodeConfig::checked(&sources, sources.settings.in_memory != Some(Switch(true)))
+        NodeConfig::checked(&Sources::merge(config, flags, environment)?, true)
     }
 
-    fn checked(sources: &Sources, has_default_data: bool) -> Result<NodeConfig, ConfigError> {
+    fn checked(sources: &Sources, is_program: bool) -> Result<NodeConfig, ConfigError> {
         let refused = |conflict: Conflict| ConfigError::Refused {
             origin: sources.origin(conflict.key),
             reason: conflict.reason,
         };
         let mut config = NodeConfig::from_sources(sources).map_err(refused)?;
+        config.opens_resp |= is_program;
+        config.opens_admin |= is_program;
+        let has_default_data: bool = is_program && sources.settings.in_memory != Some(Switch(true));
         // A node on port 0 gets another address at each start, so no name would lead it back to its directory.
         if has_default_data && config.data.is_none() && config.quic.port() != 0 {
             let name = PathBuf::from(format!("ringdove-{}", config.quic.port()));
@@ -467,7 +466,8 @@ impl NodeConfig {
             require_pass: given.require_pass_file.as_deref().map(password).transpose()?,
             acl_file: (given.acl_file.as_deref().map(AclFile::read).transpose())
                 .map_err(|reason| Conflict { key: "acl_file", reason })?,
-            resp_tls: resp_tls(&given)?,
+            resp_tls: RespTls::of(&given)?,
+            tls_clients: TlsClients::of(&given)?,
             unix_socket: UnixSocketConfig::of(&given)?,
             sentinel: SentinelConfig::of(&given)?,
             redis_parameters: RedisParameters::of(&given),
@@ -476,9 +476,7 @@ impl NodeConfig {
             advertise_resp: (given.advertise_resp_host.as_ref())
                 .and_then(|at| at.to_string().parse().ok())
                 .map(|ListenAddress(at)| at),
-            advertise_resp_name: given
-                .advertise_resp_host
-                .filter(|at| at.host.parse::<std::net::IpAddr>().is_err()),
+            advertise_resp_name: given.advertise_resp_host.filter(|at| at.host.parse::<IpAddr>().is_err()),
             idle_timeout: given.idle_timeout.map_or(default.idle_timeout, Duration::from),
             tcp_keepalive: given.tcp_keepalive.map_or(default.tcp_keepalive, Duration::from),
             pipeline_bytes_max: given.max_pipeline_size.map(|size| size.0),
@@ -505,8 +503,9 @@ impl NodeConfig {
             resp,
             quic,
             admin,
-            opens_resp: default.opens_resp,
-            opens_admin: default.opens_admin,
+            opens_resp: given.resp.is_some(),
+            opens_admin: given.admin.is_some(),
+            admin_hosts: given.admin_host.unwrap_or_default(),
             advertise: given.advertise,
             announce_mode: given.announce_mode.unwrap_or(match given.standalone {
                 Some(Switch(true)) => ServerMode::Standalone,
@@ -605,7 +604,7 @@ impl NodeConfig {
             return conflict("seed", format!("{seed} has port 0, which is not a valid port to connect to"));
         }
         if let Some(advertise) = &self.advertise {
-            let wildcard = advertise.host.parse::<std::net::IpAddr>().is_ok_and(|ip| ip.is_unspecified());
+            let wildcard = advertise.host.parse::<IpAddr>().is_ok_and(|ip| ip.is_unspecified());
             if wildcard || advertise.port == 0 {
                 return conflict(
                     "advertise",
@@ -631,6 +630,9 @@ impl NodeConfig {
             );
         }
         self.sentinel.check()?;
+        self.tls_clients.check(&self.resp_tls)?;
+        self.check_closed_ports()?;
+        self.credentials.check()?;
         if !(1..=ThreadCount::MAX).contains(&self.threads.resolve()) {
             return conflict("threads", format!("must be from 1 to {}", ThreadCount::MAX));
         }
@@ -687,6 +689,23 @@ impl NodeConfig {
             return conflict("quic", format!("{} {why}", self.quic));
         }
         Ok(())
+    }
+
+    /// Rejects an address for a listener that is turned off, because the program may or may not want that listener.
+    fn check_closed_ports(&self) -> Result<(), Conflict> {
+        let closed = [
+            ("resp", !self.opens_resp && self.resp != RESP_DEFAULT),
+            ("admin", !self.opens_admin && self.admin != ADMIN_DEFAULT),
+        ];
+        match closed.into_iter().find(|&(_, has_address)| has_address) {
+            Some((key, _)) => conflict(
+                key,
+                format!(
+                    "has no effect while `opens_{key}` is false: set that field, or leave the address out"
+                ),
+            ),
+            None => Ok(()),
+        }
     }
 
     /// Rejects non-loopback addresses if the node uses the built-in development secret.
@@ -799,19 +818,6 @@ fn partitions(given: &Settings) -> Result<Option<u16>, Conflict> {
             key,
             format!("keys that are kept together take one partition, not {count} (--partitions)"),
         ),
-    }
-}
-
-fn resp_tls(given: &Settings) -> Result<RespTls, Conflict> {
-    match (given.resp_tls, &given.resp_tls_cert, &given.resp_tls_key) {
-        (None | Some(Switch(false)), None, None) => Ok(RespTls::Off),
-        (Some(Switch(true)), None, None) => Ok(RespTls::NodeCertificate),
-        (Some(Switch(true)), Some(cert), Some(key)) => {
-            Ok(RespTls::Files { cert: cert.clone(), key: key.clone() })
-        }
-        (_, Some(_), None) => conflict("resp_tls_cert", "needs --resp-tls-key with it"),
-        (_, None, Some(_)) => conflict("resp_tls_key", "needs --resp-tls-cert with it"),
-        (_, Some(_), Some(_)) => conflict("resp_tls_cert", "does nothing without --resp-tls"),
     }
 }
 

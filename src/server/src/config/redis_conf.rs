@@ -1,7 +1,9 @@
 //! Recognises the configuration files of Redis and Sentinel, and names the settings that replace their directives.
 
+use std::collections::BTreeSet;
+
 /// The directives that matter when a server is replaced, separated by spaces, each with what to do instead.
-const DIRECTIVES: [(&str, &str); 25] = [
+const DIRECTIVES: [(&str, &str); 33] = [
     ("bind port", "use `resp`, which takes an address with a port"),
     ("unixsocket", "use `unix-socket`"),
     ("unixsocketperm", "use `unix-socket-mode`"),
@@ -16,6 +18,29 @@ const DIRECTIVES: [(&str, &str); 25] = [
     ("tls-port", "use `resp-tls`, which applies to the address in `resp`"),
     ("tls-cert-file", "use `resp-tls-cert`"),
     ("tls-key-file", "use `resp-tls-key`"),
+    ("tls-ca-cert-file tls-ca-cert-dir", "use `resp-tls-ca-cert`, which takes one file with all authorities"),
+    (
+        "tls-auth-clients",
+        "use `resp-tls-auth-clients`. Unlike Redis, the node asks for no certificate unless it has `resp-tls-ca-cert`",
+    ),
+    (
+        "tls-protocols tls-ciphers tls-ciphersuites",
+        "nothing restricts these: the node accepts TLS 1.2 and 1.3, with AEAD ciphers only",
+    ),
+    (
+        "protected-mode",
+        "nothing replaces it: the node serves every client that reaches `resp`, unless it has `require-pass-file`",
+    ),
+    (
+        "client-output-buffer-limit",
+        "use `max-subscriber-buffer` for subscribers, and `max-work-memory` for other clients",
+    ),
+    ("databases", "nothing replaces it: a cluster has the databases 0 to 15"),
+    (
+        "loadmodule",
+        "nothing replaces it: the node loads no modules, but has JSON documents and Bloom filters built in",
+    ),
+    ("include", "nothing replaces it: pass the included file to --config for advice on its directives"),
     ("maxclients", "use `max-clients`"),
     ("timeout", "use `idle-timeout`"),
     ("proto-max-bulk-len", "use `max-value-size`"),
@@ -26,13 +51,13 @@ const DIRECTIVES: [(&str, &str); 25] = [
     ("cluster-enabled", "use `standalone` if clients expect a single server"),
     ("cluster-announce-ip replica-announce-ip", "use `advertise-resp`"),
     (
-        "notify-keyspace-events stream-node-max-entries slowlog-log-slower-than slowlog-max-len",
+        "notify-keyspace-events stream-node-max-entries slowlog-log-slower-than slowlog-max-len tcp-keepalive enable-debug-command",
         "use the setting of the same name, with an equals sign before its value",
     ),
     ("sentinel", "every node is a sentinel; use `sentinel-name` for the name of the master"),
 ];
 /// Further directives by which a file is recognised.
-const OTHERS: [&str; 6] = ["daemonize", "databases", "include", "loadmodule", "pidfile", "protected-mode"];
+const OTHERS: [&str; 2] = ["daemonize", "pidfile"];
 
 /// What to do instead of using a directive of Redis. Treats `-` and `_` alike.
 pub(super) fn advice(directive: &str) -> Option<&'static str> {
@@ -43,21 +68,30 @@ pub(super) fn advice(directive: &str) -> Option<&'static str> {
         .map(|(_, advice)| *advice)
 }
 
-/// If `text` has lines in the syntax of Redis, returns a message with the advice for each of their directives. The
+/// If `text` has lines in the syntax of Redis, returns a message that names all their directives, with advice where there is any. The
 /// message quotes no values, because they may be passwords.
 pub(super) fn explain(text: &str) -> Option<String> {
-    let mut directives: Vec<String> = Vec::new();
+    let mut directives: BTreeSet<String> = BTreeSet::new();
     for line in text.lines() {
         let mut words = line.split_whitespace();
         let (Some(name), Some(value)) = (words.next(), words.next()) else { continue };
-        let name = name.to_ascii_lowercase();
-        let is_known = advice(&name).is_some() || OTHERS.contains(&name.as_str());
-        if is_known && !value.starts_with('=') && !directives.contains(&name) {
-            directives.push(name);
+        if !value.starts_with('=')
+            && name.bytes().all(|it| it.is_ascii_alphanumeric() || b"-_.".contains(&it))
+        {
+            directives.insert(name.to_ascii_lowercase());
         }
     }
-    let head = "the file has directives of Redis or Sentinel, but it must be TOML, with lines such as \
-                `max-memory = \"4gb\"`. `ringdove node --help` lists all settings";
-    let lines = directives.iter().filter_map(|name| Some(format!("\n  {name}: {}", advice(name)?)));
-    (!directives.is_empty()).then(|| std::iter::once(head.to_owned()).chain(lines).collect())
+    if !directives.iter().any(|name| advice(name).is_some() || OTHERS.contains(&name.as_str())) {
+        return None;
+    }
+    let mut message: String =
+        "the file has directives of Redis or Sentinel, but it must be TOML, with lines such as \
+                               `max-memory = \"4gb\"`. `ringdove node --help` lists all settings"
+            .to_owned();
+    message.extend(directives.iter().filter_map(|name| Some(format!("\n  {name}: {}", advice(name)?))));
+    let others: Vec<String> = directives.into_iter().filter(|name| advice(name).is_none()).collect();
+    if !others.is_empty() {
+        message += &format!("\n  no setting replaces these directives: {}", others.join(", "));
+    }
+    Some(message)
 }

@@ -5,9 +5,10 @@ use super::clients::{FileMode, MasterNames};
 use super::redis_parameters::{EventClasses, SlowLogThreshold};
 use super::sync::SyncMode;
 use super::threads::ThreadCount;
+use super::tls::Requirement;
 use super::values::{
-    Bounded, ByteSize, HostPort, Label, LineFormat, ListenAddress, LogFilter, Millis, PartitionCount,
-    ServerMode, SpreadDatabase, Switch,
+    Bounded, ByteSize, HostName, HostPort, Label, LineFormat, ListenAddress, LogFilter, Millis,
+    PartitionCount, ServerMode, SpreadDatabase, Switch,
 };
 use ringdove_core::key_groups::KeyGroups;
 use ringdove_core::table::Survival;
@@ -187,6 +188,10 @@ settings! {
         /// Without seeds, the node starts a cluster of its own, unless a running cluster has it as a seed
         #[arg(long, value_name = "HOST:PORT", help_heading = "Cluster")]
         seed: HostPort,
+        /// Host name under which a reverse proxy reaches --admin; may be repeated, or be a list. An admin address on loopback, or
+        /// one with this setting, answers only under these names, `localhost` and IP addresses
+        #[arg(long, value_name = "NAME", help_heading = "Addresses")]
+        admin_host: HostName,
     }
     scalars {
         /// Name of the cluster. Nodes with different cluster names refuse to connect to each other. A node without a
@@ -297,16 +302,23 @@ settings! {
         /// clients. ACL LOAD applies the file again, and ACL SAVE writes it
         #[arg(long, value_name = "FILE", value_parser = path(), help_heading = "Security")]
         acl_file: PathBuf,
-        /// Require TLS on the RESP port
-        #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true,
-              default_missing_value = "true", help_heading = "Security")]
-        resp_tls: Switch,
+        /// Require TLS on the RESP port. With `optional`, the port also serves clients without TLS, so that they can change one at
+        /// a time
+        #[arg(long = "resp-tls", value_name = "MODE", num_args = 0..=1, default_missing_value = "true", help_heading = "Security")]
+        "resp_tls" => resp_tls_mode: Requirement,
         /// Certificate chain for --resp-tls, which is reloaded like --certs [default: the node's own]
         #[arg(long, value_name = "FILE", value_parser = path(), help_heading = "Security")]
         resp_tls_cert: PathBuf,
         /// Private key of --resp-tls-cert
         #[arg(long, value_name = "FILE", value_parser = path(), help_heading = "Security")]
         resp_tls_key: PathBuf,
+        /// Certificates of the authorities that sign the certificates of Redis clients, which are reloaded like --certs
+        #[arg(long, value_name = "FILE", value_parser = path(), help_heading = "Security")]
+        resp_tls_ca_cert: PathBuf,
+        /// Whether Redis clients need a certificate from --resp-tls-ca-cert: `true`, `false`, or `optional`, which verifies only the
+        /// certificates that clients show [default: true if --resp-tls-ca-cert is set]
+        #[arg(long, value_name = "MODE", num_args = 0..=1, default_missing_value = "true", help_heading = "Security")]
+        resp_tls_auth_clients: Requirement,
 
         /// Memory limit for entries, such as 512mb or 2GiB, up to 127GiB; 0 means no limit. If a cluster has more nodes
         /// than replicas, each of its n nodes accepts new writes up to (n-1)/n of the limit, and reserves the rest for

@@ -613,7 +613,9 @@ fn variables_of_other_software_are_ignored() {
 fn a_client_finds_its_credentials_in_the_variables_of_a_node() {
     let chosen = |environment: &[(&str, &str)]| {
         let environment = environment.iter().map(|(name, value)| (name.into(), value.into()));
-        client_credentials(environment).map_err(|error| error.to_string())
+        NodeAccess::find_with(None, environment, Path::new(""))
+            .map_err(|error| error.to_string())?
+            .credentials()
     };
     let secret = file("correct horse battery staple");
     let (in_file, certs) =
@@ -672,24 +674,120 @@ fn the_values_of_a_kubernetes_pod_are_accepted() {
 }
 
 #[test]
-fn comments_and_ignored_lines_in_credentials_cause_warnings() {
-    let warnings = |flag: &str, text: &str| -> String {
-        let file = file(text);
-        load(&[flag, file.path().to_str().unwrap()], &[]).unwrap().warnings().join("\n")
-    };
+fn comments_and_ignored_lines_in_credentials_are_refused() {
+    let with = |flag: &str, text: &str| load(&[flag, file(text).path().to_str().unwrap()], &[]);
     for flag in ["--require-pass-file", "--sentinel-pass-file", "--secret-file"] {
         for text in
             ["# Managed by a tool\nhunter2\n", "\u{feff}#managed\r\nhunter2-hunter2", "# Managed by a tool\n"]
         {
-            let warning: String = warnings(flag, text);
-            assert!(warning.contains("comment") && !warning.contains("hunter"), "{flag} {text:?}: {warning}");
+            let refusal: String = with(flag, text).unwrap_err();
+            assert!(refusal.starts_with(flag) && refusal.contains("comment"), "{flag} {text:?}: {refusal}");
+            assert!(!refusal.contains("hunter") && !refusal.contains("anaged"), "{refusal}");
         }
         for text in ["hunter2-hunter2-hunter2\r\n\r\n", "#hunter2-hunter2-hunter2\n"] {
-            assert_eq!(warnings(flag, text), "", "{flag} {text:?}");
+            assert!(with(flag, text).is_ok(), "{flag} {text:?}");
         }
         // A secret in base64 may have several lines, and all of them count.
-        let warning: String = warnings(flag, "hunter2-hunter2\n\nhunter3\n");
-        assert_eq!(warning.contains("ignored"), flag != "--secret-file", "{flag}: {warning}");
+        assert_eq!(with(flag, "hunter2-hunter2\n\nhunter3\n").is_ok(), flag == "--secret-file", "{flag}");
+    }
+    // A cluster that runs with such a secret can change it node by node.
+    let previous = file("# Managed by a tool\nhunter2-hunter2-hunter2\n");
+    let secret = [("RINGDOVE_SECRET", "hunter2-hunter2-hunter2")];
+    assert!(load(&["--previous-secret-file", previous.path().to_str().unwrap()], &secret).is_ok());
+}
+
+#[test]
+fn variables_with_comments_or_unexpanded_variables_are_refused() {
+    for name in ["RINGDOVE_DATA", "RINGDOVE_KEY_GROUPS", "RINGDOVE_CONFIG", "RINGDOVE_REQUIRE_PASS_FILE"] {
+        for (value, cause) in [
+            ("hunter2 # for the carts", "comment"),
+            ("hunter2\t#carts", "comment"),
+            ("# hunter2", "comment"),
+            ("${BASE}/hunter2", "`${`"),
+            ("$(BASE)/hunter2", "`$(`"),
+        ] {
+            let refusal: String = load(&[], &[(name, value)]).unwrap_err();
+            assert!(
+                refusal.starts_with(name) && refusal.contains(cause) && !refusal.contains("hunter"),
+                "{refusal}"
+            );
+        }
+    }
+    assert!(
+        load(&[], &[("RINGDOVE_DATA", "/data/a#b$c"), ("RINGDOVE_SECRET", "a secret # with ${SIGNS}")])
+            .is_ok()
+    );
+    assert!(load(&["--data", "/data/disk #2"], &[]).is_ok());
+}
+
+#[test]
+fn an_unknown_log_level_is_refused() {
+    assert!(
+        load(&["--log", "warn,loud"], &[]).unwrap_err().contains("neither a log level nor a known target")
+    );
+    assert!(load(&["--log", "warning,loud=debug"], &[]).is_ok());
+}
+
+#[test]
+fn the_advice_for_a_file_of_redis_names_every_directive() {
+    let lines = [
+        "tls-auth-clients yes",
+        "tls-protocols TLSv1.3",
+        "protected-mode yes",
+        "masterauth hunter2",
+        "HZ 10",
+        "loadmodule a.so",
+    ];
+    let advice: String = refusal(&lines.join("\n"));
+    for line in lines {
+        assert!(advice.contains(&line.split(' ').next().unwrap().to_lowercase()), "{line}: {advice}");
+    }
+    assert!(advice.ends_with("these directives: hz, masterauth\n  1 | …"), "{advice}");
+}
+
+#[test]
+fn a_client_finds_a_node_where_the_node_finds_its_settings() {
+    let secret = file("correct horse battery staple");
+    let text =
+        |port: u16| format!("quic = '0.0.0.0:{port}'\nadmin = '[::]:9'\nsecret-file = {:?}", secret.path());
+    let [flag, variable, package] = [1, 2, 3].map(|port| file(&text(port)));
+    let find = |config: Option<&Path>, environment: &[(&str, &str)]| {
+        let environment = environment.iter().map(|(name, value)| (name.into(), value.into()));
+        NodeAccess::find_with(config.map(Path::to_owned), environment, package.path())
+    };
+    let named = ("RINGDOVE_CONFIG", variable.path().to_str().unwrap());
+    for (node, quic) in [
+        (find(Some(flag.path()), &[named]), "127.0.0.1:1"),
+        (find(None, &[named]), "127.0.0.1:2"),
+        (find(None, &[("RINGDOVE_SECRET", "")]), "127.0.0.1:3"),
+        (find(None, &[("RINGDOVE_QUIC", "10.0.0.1:4")]), "10.0.0.1:4"),
+    ] {
+        let node = node.unwrap();
+        assert_eq!([node.quic, node.admin].map(|it| it.to_string()), [quic, "[::1]:9"]);
+        assert!(matches!(node.credentials(), Ok(Credentials::Secret(_))));
+    }
+    let certs = find(None, &[("RINGDOVE_CERTS", "/c")]).unwrap().credentials();
+    assert!(matches!(certs, Ok(Credentials::Certificates(_))));
+    assert!(matches!(find(Some(Path::new("/no/where")), &[]), Err(ConfigError::Unreadable { .. })));
+}
+
+#[test]
+fn certificates_of_clients_are_demanded_on_the_whole_port_or_refused() {
+    let clients = |flags: &str| load(&Vec::from_iter(flags.split(' ')), &[]).map(|config| config.tls_clients);
+    for (flags, needed) in [
+        ("--resp-tls --resp-tls-ca-cert ca.pem", true),
+        ("--resp-tls --resp-tls-ca-cert ca.pem --resp-tls-auth-clients no", false),
+        ("--resp-tls optional --resp-tls-ca-cert ca.pem --resp-tls-auth-clients optional", false),
+    ] {
+        assert_eq!(clients(flags).unwrap().need_certificates(), needed, "{flags}");
+    }
+    for (flags, reason) in [
+        ("--resp-tls-ca-cert ca.pem", "without --resp-tls"),
+        ("--resp-tls --resp-tls-auth-clients", "needs --resp-tls-ca-cert"),
+        ("--resp-tls optional --resp-tls-ca-cert ca.pem", "show no certificate"),
+        ("--resp-tls=maybe", "not one of true, false, optional"),
+    ] {
+        assert!(clients(flags).unwrap_err().contains(reason), "{flags}");
     }
 }
 

@@ -288,6 +288,24 @@ impl FromStr for Label {
     }
 }
 
+/// A DNS name without a port, in lower case.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct HostName(pub String);
+
+impl FromStr for HostName {
+    type Err = String;
+
+    fn from_str(text: &str) -> Result<HostName, String> {
+        let text: &str = cleaned(text);
+        match rustls::pki_types::ServerName::try_from(text) {
+            Ok(_) => Ok(HostName(text.trim_end_matches('.').to_ascii_lowercase())),
+            Err(_) => {
+                Err(format!("{} is not a host name such as db.example.com, without a port", Quoted(text)))
+            }
+        }
+    }
+}
+
 /// A boolean setting: `true`, `yes`, `on` or `1`, and `false`, `no`, `off` or `0`. A flag without a value means `true`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Switch(pub bool);
@@ -361,6 +379,12 @@ impl FromStr for LogFilter {
         let shown = Quoted(text);
         if let Some(reason) = text.split(',').find_map(|directive| removed(directive.trim())) {
             return Err(reason);
+        }
+        if let Some(word) = super::log_filter::unknown_words(text).next() {
+            return Err(format!(
+                "{} is neither a log level nor a known target: use error, warn, info, debug or trace, or TARGET=LEVEL",
+                Quoted(word)
+            ));
         }
         match tracing_subscriber::EnvFilter::try_new(text) {
             Ok(_) => Ok(LogFilter(text.to_owned())),

@@ -3,7 +3,7 @@
 //! An empty variable, such as a template's default, counts as unset.
 
 use super::names::{PREFIX, known, misspelt, place_of_secret, removed, unknown, variable_of};
-use super::{ConfigError, Credentials, Settings};
+use super::{ConfigError, Settings};
 use ringdove_core::text::{cleaned, cleaned_path, items};
 use std::ffi::{OsStr, OsString};
 use std::path::PathBuf;
@@ -17,7 +17,7 @@ const SECRET: &str = "SECRET";
 const SECURITY_KEYS: [&str; 4] = ["secret_file", "certs", "require_pass_file", "acl_file"];
 
 /// The settings from the environment.
-#[derive(Default)]
+#[derive(Clone, Default)]
 pub(super) struct Variables {
     pub settings: Settings,
     pub config: Option<PathBuf>,
@@ -36,6 +36,7 @@ impl Variables {
             let refused =
                 |reason: String| ConfigError::Variable { variable: format!("{PREFIX}{name}"), reason };
             if name == CONFIG {
+                check_verbatim(&value).map_err(refused)?;
                 variables.config =
                     Some(cleaned_path(value.into())).filter(|path| !path.as_os_str().is_empty());
                 continue;
@@ -56,6 +57,7 @@ impl Variables {
                 }
                 continue;
             };
+            check_verbatim(value.as_ref()).map_err(refused)?;
             // A setting's own name takes precedence over its name in `CONFIG SET`, whatever the order of the environment.
             if !key.eq_ignore_ascii_case(name) && variables.settings.keys_set().contains(&key) {
                 continue;
@@ -66,6 +68,18 @@ impl Variables {
                 false => variables.settings.set(key, [value]).map_err(refused)?,
             }
         }
+        Ok(variables)
+    }
+
+    /// Reads only the variables that tell a client how to reach a node. Of those, only `RINGDOVE_SECRET` must not be empty.
+    pub fn of_client(
+        environment: impl IntoIterator<Item = (OsString, OsString)>,
+    ) -> Result<Variables, ConfigError> {
+        let wanted: [&str; 7] = [CONFIG, SECRET, "SECRET_FILE", "CERTS", "QUIC", "ADMIN", "ADVERTISE"];
+        let is_wanted = |variable: &OsStr| name_of(variable).is_some_and(|name| wanted.contains(&name));
+        let mut variables =
+            Variables::read(environment.into_iter().filter(|(variable, _)| is_wanted(variable)))?;
+        variables.missing.retain(|variable| variable == SECRET_VARIABLE);
         Ok(variables)
     }
 
@@ -98,27 +112,19 @@ fn empty(variable: &str) -> ConfigError {
     ConfigError::Variable { variable: variable.to_owned(), reason }
 }
 
-/// Reads a client's credentials from the environment, for when its flags provide none. `RINGDOVE_SECRET` takes
-/// precedence over `RINGDOVE_SECRET_FILE` and `RINGDOVE_CERTS`, because it was the only variable that clients of
-/// version 0.1.0 read.
-///
-/// # Errors
-///
-/// [`ConfigError::Variable`] if a variable can't be used, or `RINGDOVE_SECRET` is empty and no other one is set.
-#[doc(hidden)]
-pub fn client_credentials(
-    environment: impl IntoIterator<Item = (OsString, OsString)>,
-) -> Result<Credentials, ConfigError> {
-    let is_wanted = |variable: &OsStr| matches!(name_of(variable), Some(SECRET | "SECRET_FILE" | "CERTS"));
-    let mut variables = Variables::read(environment.into_iter().filter(|(variable, _)| is_wanted(variable)))?;
-    variables.missing.retain(|variable| variable == SECRET_VARIABLE);
-    variables.check_missing(&variables.settings)?;
-    let Settings { secret_file, certs, .. } = &variables.settings;
-    let (key, chosen) = match variables.secret {
-        Some(secret) => ("secret", Credentials::choose(None, Some(secret), None)),
-        None => ("secret_file", Credentials::choose(secret_file.as_deref(), None, certs.as_deref())),
-    };
-    chosen.map_err(|error| ConfigError::Variable { variable: variable_of(key), reason: error.to_string() })
+/// Refuses a value that its reader was expected to change. Docker and systemd keep a comment at the end of a line of an environment
+/// file, and they expand no variables there.
+fn check_verbatim(value: &OsStr) -> Result<(), String> {
+    let value = value.to_string_lossy();
+    if value.split_whitespace().any(|word| word.starts_with('#')) {
+        return Err("has a `#` that may begin a comment, which Docker and systemd keep as part of the value: put the comment on a \
+                    line of its own"
+            .to_owned());
+    }
+    match ["${", "$("].into_iter().find(|mark| value.contains(mark)) {
+        Some(mark) => Err(format!("contains `{mark}`, which nothing has expanded: write the value out")),
+        None => Ok(()),
+    }
 }
 
 /// Returns a warning for each `RINGDOVE_` variable that names no setting. Variables that are known to belong to other

@@ -1,11 +1,7 @@
 //! Finds the settings that are valid, but risky or without effect.
 
-use super::{
-    ByteSize, Credentials, EventClasses, EvictionPolicy, NodeConfig, Password, RespTls, is_exposed,
-    log_filter,
-};
+use super::{ByteSize, EventClasses, EvictionPolicy, NodeConfig, RespTls, is_exposed};
 use crate::process;
-use ringdove_core::text;
 use std::net::{Ipv4Addr, SocketAddr};
 
 impl NodeConfig {
@@ -15,24 +11,17 @@ impl NodeConfig {
         let [resp, admin] = self.tcp_listeners();
         let open = |address: Option<SocketAddr>| address.as_ref().is_some_and(is_exposed);
         let has_passwords = self.require_pass.is_some() || self.acl_file.is_some();
-        if open(resp) && !has_passwords {
+        if open(resp) && !has_passwords && !self.tls_clients.need_certificates() {
             warnings.push(format!(
                 "anyone who reaches {} can read and write: set --require-pass-file",
                 self.resp
             ));
         }
-        if open(resp) && has_passwords && self.resp_tls == RespTls::Off {
-            warnings
-                .push(format!("passwords and values are sent to {} in the clear: set --resp-tls", self.resp));
-        }
-        let passwords = [&self.require_pass, &self.sentinel.password].into_iter().flatten();
-        warnings.extend(passwords.filter_map(Password::warning).map(str::to_owned));
-        if matches!(&self.credentials, Credentials::Secret(secret) if secret.has_comment()) {
-            warnings.push(
-                "a line of the secret looks like a comment, but every line is part of the secret: nodes and clients without \
-                 that line are refused, and a comment alone is easy to guess"
-                    .to_owned(),
-            );
+        if open(resp) && has_passwords && (self.resp_tls == RespTls::Off || self.tls_clients.admits_plain) {
+            warnings.push(format!(
+                "passwords and values can be sent to {} in the clear: require TLS with --resp-tls",
+                self.resp
+            ));
         }
         if open(admin) {
             warnings.push(format!("the admin page at {} requires no password", self.admin));
@@ -72,12 +61,6 @@ impl NodeConfig {
         if classes != EventClasses::default().0 && !classes.is_on() {
             warnings.push(format!(
                 "--notify-keyspace-events {classes} publishes nothing: it needs both K or E and a class of events"
-            ));
-        }
-        for word in log_filter::unknown_words(&self.log_filter) {
-            warnings.push(format!(
-                "--log: {} is neither a log level nor a known target: use error, warn, info, debug or trace",
-                text::Quoted(word)
             ));
         }
         warnings

@@ -2,7 +2,7 @@
 
 use super::owner::Owner;
 use super::{Node, run};
-use crate::config::{Credentials, HostPort, NodeConfig, ThreadCount};
+use crate::config::{ADMIN_DEFAULT, Credentials, HostPort, NodeConfig, RESP_DEFAULT, ThreadCount};
 use crate::node::serve::StartError;
 use ringdove_client::pki::{Secret, SecretError};
 use std::net::SocketAddr;
@@ -11,12 +11,10 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::{oneshot, watch};
 
-/// Builds a [`Node`]. Settings that aren't changed have the defaults of `ringdove node`.
+/// Builds a [`Node`]. Settings that aren't changed have the values of [`NodeConfig::default`].
 ///
-/// By default, the node listens on three loopback ports: 7379 for other nodes and Rust clients, 6379 for Redis clients, and 9379
-/// for the admin page. Any process that reaches the Redis port can read and write the data of the whole cluster, even if other
-/// nodes have a password file. Call [`without_resp`](Self::without_resp) and [`without_admin`](Self::without_admin) unless you need
-/// those ports.
+/// By default, the node listens only at the loopback port 7379, for other nodes and Rust clients.
+/// [`resp_address`](Self::resp_address) and [`admin_address`](Self::admin_address) open the ports for Redis clients and for HTTP.
 #[derive(Clone, Debug, Default)]
 pub struct NodeBuilder {
     config: NodeConfig,
@@ -38,19 +36,22 @@ impl NodeBuilder {
     }
 
     /// Replaces the whole configuration, so call this method first. If it discards the settings of earlier calls,
-    /// [`start`](Self::start) logs a warning that names them.
+    /// [`start`](Self::start) fails with an error that names them.
     pub fn config(mut self, config: NodeConfig) -> NodeBuilder {
         self.discarded.append(&mut self.calls);
         *self.changed_by("config") = config;
         self
     }
 
-    /// Listens on free loopback ports for all protocols. A protocol keeps an address that another method has set, and a port that
-    /// is turned off stays closed.
+    /// Uses a free loopback port for each listener that is turned on, unless another method sets its address.
     pub fn ephemeral_ports(mut self) -> NodeBuilder {
-        let NodeConfig { quic, resp, admin, .. } = &mut self.config;
-        for (method, address) in [("quic_address", quic), ("resp_address", resp), ("admin_address", admin)] {
-            if !self.calls.contains(&method) {
+        let NodeConfig { quic, resp, admin, opens_resp, opens_admin, .. } = &mut self.config;
+        for (method, address, is_open) in [
+            ("quic_address", quic, true),
+            ("resp_address", resp, *opens_resp),
+            ("admin_address", admin, *opens_admin),
+        ] {
+            if is_open && !self.calls.contains(&method) {
                 *address = SocketAddr::from(([127, 0, 0, 1], 0));
             }
         }
@@ -75,7 +76,8 @@ impl NodeBuilder {
         Ok(self)
     }
 
-    /// Listens for Redis clients at this TCP address.
+    /// Listens for Redis clients at this TCP address; port 0 picks a free port. Every process that reaches the port can read and write
+    /// the data of the whole cluster, unless you set [`NodeConfig::require_pass`].
     pub fn resp_address(mut self, address: SocketAddr) -> NodeBuilder {
         let config: &mut NodeConfig = self.changed_by("resp_address");
         (config.resp, config.opens_resp) = (address, true);
@@ -89,15 +91,17 @@ impl NodeBuilder {
         self
     }
 
-    /// Opens no TCP port for Redis clients. See [`NodeConfig::opens_resp`] for the consequences.
+    /// Closes the port for Redis clients that an earlier call has asked for. See [`NodeConfig::opens_resp`] for the consequences.
     pub fn without_resp(mut self) -> NodeBuilder {
-        self.changed_by("without_resp").opens_resp = false;
+        let config: &mut NodeConfig = self.changed_by("without_resp");
+        (config.resp, config.opens_resp) = (RESP_DEFAULT, false);
         self
     }
 
-    /// Opens no port for the admin page and the metrics. `ringdove status` still reaches the node over QUIC.
+    /// Closes the admin port that an earlier call has asked for. `ringdove status` still reaches the node over QUIC.
     pub fn without_admin(mut self) -> NodeBuilder {
-        self.changed_by("without_admin").opens_admin = false;
+        let config: &mut NodeConfig = self.changed_by("without_admin");
+        (config.admin, config.opens_admin) = (ADMIN_DEFAULT, false);
         self
     }
 
@@ -193,10 +197,10 @@ impl NodeBuilder {
         let NodeBuilder { config, mut discarded, .. } = self;
         if !discarded.is_empty() {
             discarded.dedup();
-            tracing::warn!(
+            return Err(NodeError::Config(format!(
                 "`NodeBuilder::config` has discarded the settings of the earlier calls of `{}`: call `config` first",
                 discarded.join("`, `")
-            );
+            )));
         }
         config.check().map_err(|conflict| NodeError::Config(conflict.to_string()))?;
         for warning in config.warnings() {

@@ -66,13 +66,19 @@ impl Certificates {
         let file = config.require_pass.as_ref().and_then(Password::file);
         let password = RefCell::new(file.map(|file| PasswordFile::new(file, front.clone())));
         let certificates = Certificates { config, mesh, front, sets: RefCell::default(), password };
-        let node_files = match &certificates.config.credentials {
+        let mut node_files = match &certificates.config.credentials {
             Credentials::Certificates(dir) => files::of_node(dir),
             Credentials::Development | Credentials::Secret(_) => Vec::new(),
         };
-        certificates.add(Purpose::Node, node_files)?;
+        // The authorities of Redis clients are loaded together with the certificate that those clients see.
+        let authorities: Option<PathBuf> = certificates.config.tls_clients.authorities.clone();
         if let RespTls::Files { cert, key } = &certificates.config.resp_tls {
-            certificates.add(Purpose::Resp, vec![cert.clone(), key.clone()])?;
+            certificates.add(Purpose::Node, node_files)?;
+            certificates
+                .add(Purpose::Resp, [cert.clone(), key.clone()].into_iter().chain(authorities).collect())?;
+        } else {
+            node_files.extend(authorities);
+            certificates.add(Purpose::Node, node_files)?;
         }
         Ok(certificates)
     }
@@ -91,12 +97,21 @@ impl Certificates {
     /// Returns the time of their expiry.
     fn read(&self, purpose: Purpose) -> Result<Option<SystemTime>, StartError> {
         let refused = |error: &dyn std::error::Error| StartError::RespTls(error.to_string());
+        let set_tls = |mut tls: rustls::ServerConfig| -> Result<(), StartError> {
+            let clients = &self.config.tls_clients;
+            if let Some(authorities) = &clients.authorities {
+                tls = files::verifying_clients(tls, authorities, clients.admits_anonymous)
+                    .map_err(|error| refused(&error))?;
+            }
+            self.front.set_tls(tls);
+            Ok(())
+        };
         match purpose {
             Purpose::Node => {
                 let trust = self.config.credentials.trust(Role::Node)?;
                 self.mesh.set_trust(&trust).map_err(CredentialsError::from)?;
                 if self.config.resp_tls == RespTls::NodeCertificate {
-                    self.front.set_tls(trust.public_server_config().map_err(|error| refused(&error))?);
+                    set_tls(trust.public_server_config().map_err(|error| refused(&error))?)?;
                 }
                 Ok(trust.valid_until())
             }
@@ -104,7 +119,7 @@ impl Certificates {
                 let RespTls::Files { cert, key } = &self.config.resp_tls else { return Ok(None) };
                 let (tls, valid_until) =
                     pki::public_server_config(cert, key).map_err(|error| refused(&error))?;
-                self.front.set_tls(tls);
+                set_tls(tls)?;
                 Ok(valid_until)
             }
         }

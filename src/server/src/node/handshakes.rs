@@ -88,6 +88,13 @@ impl Handshakes {
     }
 }
 
+/// Whether a client begins with a TLS record. A client that stays silent for longer than a handshake may take counts as one without TLS.
+pub async fn begins_with_tls(stream: &TcpStream) -> bool {
+    let mut first: [u8; 1] = [0];
+    let peeked = timeout_at(Instant::now() + TIMEOUT, stream.peek(&mut first)).await;
+    matches!(peeked, Ok(Ok(1))) && first == [u8::from(rustls::ContentType::Handshake)]
+}
+
 /// Performs the TLS handshake. Returns `None` if the client closes the connection without sending anything, as the
 /// health checks of load balancers do.
 async fn run_handshake(

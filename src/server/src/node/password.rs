@@ -45,9 +45,6 @@ impl PasswordFile {
         match Password::read_again(&self.path) {
             Ok(password) => {
                 self.refused = None;
-                if let Some(warning) = password.warning() {
-                    tracing::warn!("{warning}");
-                }
                 self.front.set_password(Some(password));
                 tracing::info!("password file reloaded; new clients must use its password");
             }

@@ -295,7 +295,10 @@ async fn start_node(config: NodeConfig, is_embedded: bool) -> Result<RunningNode
     ));
     // A health check opens a new connection, and must not wait for the handshakes of other clients.
     tasks.extend(admin_listener.map(|listener| {
-        spawn_for_clients(Priority::Established, admin_http::serve(listener, admin_source.clone()))
+        spawn_for_clients(
+            Priority::Established,
+            admin_http::serve(listener, config.admin_hosts.clone(), admin_source.clone()),
+        )
     }));
     let session_limits = SessionLimits {
         frame_bytes_max: frame::frame_bytes_max(config.limits.value_bytes_max),

@@ -3,6 +3,7 @@
 use super::unix_socket::UnixSocket;
 use super::{RespServer, RespThread};
 use crate::node::eager_socket::EagerSocket;
+use crate::node::handshakes::begins_with_tls;
 use crate::node::threads::Seat;
 use crate::process;
 use crate::scheduler::{self, Priority};
@@ -105,13 +106,17 @@ impl RespThread {
         let Ok(mut stream) = TcpStream::from_std(stream) else { return };
         // Disable Nagle's algorithm: replies are written whole, so waiting for more data would only delay them.
         let _best_effort = stream.set_nodelay(true);
-        let idle = self.server.config.lock().tcp_keepalive;
+        let (idle, admits_plain) = {
+            let config = self.server.config.lock();
+            (config.tcp_keepalive, config.tls_clients.admits_plain)
+        };
         if !idle.is_zero() {
             let interval = (idle / 3).max(Duration::from_secs(1));
             let keepalive = TcpKeepalive::new().with_time(idle).with_interval(interval).with_retries(3);
             let _best_effort = SockRef::from(&stream).set_tcp_keepalive(&keepalive);
         }
-        let tls = self.server.tls.lock().clone();
+        let is_plain: bool = admits_plain && !Box::pin(begins_with_tls(&stream)).await;
+        let tls = self.server.tls.lock().clone().filter(|_| !is_plain);
         match tls {
             None => {
                 let (read, write) = stream.split();

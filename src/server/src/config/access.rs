@@ -1,0 +1,86 @@
+//! Tells the command line how to reach the node of its machine, from the settings that the node reads.
+
+use super::names::variable_of;
+use super::variables::{SECRET_VARIABLE, Variables};
+use super::{ConfigError, Credentials, NodeConfig, Settings, file, listeners};
+use std::collections::BTreeMap;
+use std::ffi::OsString;
+use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr};
+use std::path::{Path, PathBuf};
+
+/// The configuration file of the packages, which their systemd unit passes to the node.
+const PACKAGE_FILE: &str = "/etc/ringdove/ringdove.toml";
+
+/// The addresses of the node on this machine, and the source of its credentials.
+#[derive(Clone)]
+#[doc(hidden)]
+pub struct NodeAccess {
+    /// The QUIC address.
+    pub quic: SocketAddr,
+    /// The admin address.
+    pub admin: SocketAddr,
+    variables: Variables,
+    file: Option<(PathBuf, Settings)>,
+}
+
+impl NodeAccess {
+    /// Reads the environment, and the file that `config` or `RINGDOVE_CONFIG` names, or else the file of the packages.
+    ///
+    /// # Errors
+    /// Fails if the file can't be read, or if a line or a variable is invalid.
+    pub fn find(
+        config: Option<PathBuf>,
+        environment: impl IntoIterator<Item = (OsString, OsString)>,
+    ) -> Result<NodeAccess, ConfigError> {
+        NodeAccess::find_with(config, environment, Path::new(PACKAGE_FILE))
+    }
+
+    pub(super) fn find_with(
+        config: Option<PathBuf>,
+        environment: impl IntoIterator<Item = (OsString, OsString)>,
+        package_file: &Path,
+    ) -> Result<NodeAccess, ConfigError> {
+        let variables = Variables::of_client(environment)?;
+        let path: Option<PathBuf> =
+            config.or(variables.config.clone()).or(package_file.exists().then(|| package_file.to_owned()));
+        let file = match path {
+            Some(path) => Some((path.clone(), file::read(&path, &mut BTreeMap::new())?)),
+            None => None,
+        };
+        let of_file: Settings = file.as_ref().map(|(_, settings)| settings.clone()).unwrap_or_default();
+        let [quic, _, admin] =
+            listeners(&variables.settings.clone().or(of_file), &NodeConfig::default()).map(reachable);
+        Ok(NodeAccess { quic, admin, variables, file })
+    }
+
+    /// Loads the credentials from `RINGDOVE_SECRET`, or else from the files that the environment names, or else from those that the
+    /// configuration file names.
+    ///
+    /// # Errors
+    /// Fails if the secret can't be used, or if `RINGDOVE_SECRET` is empty and nothing takes its place.
+    pub fn credentials(&self) -> Result<Credentials, String> {
+        let has_credentials = |it: &Settings| it.secret_file.is_some() || it.certs.is_some();
+        let (origin, settings): (String, &Settings) = match (&self.variables.secret, &self.file) {
+            (Some(secret), _) => {
+                return Credentials::choose(None, Some(secret.clone()), None)
+                    .map_err(|error| format!("{SECRET_VARIABLE}: {error}"));
+            }
+            (None, Some((path, settings))) if !has_credentials(&self.variables.settings) => {
+                (path.display().to_string(), settings)
+            }
+            _ => (variable_of("secret_file"), &self.variables.settings),
+        };
+        self.variables.check_missing(settings).map_err(|error| error.to_string())?;
+        Credentials::choose(settings.secret_file.as_deref(), None, settings.certs.as_deref())
+            .map_err(|error| format!("{origin}: {error}"))
+    }
+}
+
+/// Replaces a wildcard address by the loopback address of its family.
+fn reachable(listener: SocketAddr) -> SocketAddr {
+    match listener {
+        _ if !listener.ip().is_unspecified() => listener,
+        SocketAddr::V4(_) => (Ipv4Addr::LOCALHOST, listener.port()).into(),
+        SocketAddr::V6(_) => (Ipv6Addr::LOCALHOST, listener.port()).into(),
+    }
+}
