@@ -1,6 +1,5 @@
 //! Tests how clusters of one, two and three nodes form.
 
-use ringdove::config::NodeConfig;
 use ringdove::{Client, ClientConfig, Node};
 use ringdove_core::resp::Reply;
 use ringdove_server::admin_http::Health;

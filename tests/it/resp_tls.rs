@@ -2,9 +2,10 @@
 
 use ringdove_client::pki::{Role, files};
 use ringdove_testkit::permits::permit;
-use ringdove_testkit::process::{Signal, start_with};
+use ringdove_testkit::process::start_with;
 use ringdove_testkit::wait::eventually;
 use ringdove_testkit::{http, tls};
+use rustix::process::Signal;
 use std::io::{Read, Write};
 use std::net::TcpStream;
 use std::time::Duration;

@@ -43,9 +43,11 @@ impl FromStr for KeyGroups {
 
 /// Refuses an item that may be a prefix, but may as well be a comment, a variable, or a slip around the word `default`.
 fn check_items(text: &str) -> Result<(), String> {
-    let is_variable = |name: &str| name.bytes().all(|it| it.is_ascii_uppercase() || it == b'_');
+    let is_variable = |name: &str| name.bytes().all(|it| it.is_ascii_alphanumeric() || it == b'_');
     items(text).try_for_each(|item| match meant_words(item)[..] {
-        _ if item.starts_with('#') => Err(format!("{} may begin a comment", Quoted(item))),
+        _ if item.starts_with('#') || item.starts_with("//") => {
+            Err(format!("{} may begin a comment", Quoted(item)))
+        }
         _ if item.strip_prefix('$').is_some_and(is_variable) => {
             Err(format!("{} may be a variable that nothing has expanded", Quoted(item)))
         }

@@ -61,7 +61,8 @@ fn lists_are_read_as_they_were_meant_or_refused() {
         "default，shop:",
         "default， shop:",
         "default,shop: # for the carts",
-        "default,$SHOP_GROUPS",
+        "default,shop: // carts",
+        "default,$shop_groups",
     ] {
         let refusal: String = slip.parse::<KeyGroups>().unwrap_err();
         assert!(refusal.contains(" may ") && refusal.contains("exact{"), "{slip}: {refusal}");

@@ -10,6 +10,8 @@ use std::path::{Path, PathBuf};
 
 /// The configuration file of the packages, which their systemd unit passes to the node.
 const PACKAGE_FILE: &str = "/etc/ringdove/ringdove.toml";
+/// The settings that a client reads. It ignores the others, because the node may run another version.
+pub(super) const KEYS: [&str; 5] = ["quic", "admin", "advertise", "secret_file", "certs"];
 
 /// The addresses of the node on this machine, and the source of its credentials.
 #[derive(Clone)]
@@ -20,6 +22,7 @@ pub struct NodeAccess {
     /// The admin address.
     pub admin: SocketAddr,
     variables: Variables,
+    /// The configuration file, if it supplies the credentials.
     file: Option<(PathBuf, Settings)>,
 }
 
@@ -41,39 +44,43 @@ impl NodeAccess {
         package_file: &Path,
     ) -> Result<NodeAccess, ConfigError> {
         let variables = Variables::of_client(environment)?;
-        let path: Option<PathBuf> =
-            config.or(variables.config.clone()).or(package_file.exists().then(|| package_file.to_owned()));
-        let file = match path {
-            Some(path) => Some((path.clone(), file::read(&path, &mut BTreeMap::new())?)),
-            None => None,
+        let named: Option<PathBuf> = config.or(variables.config.clone());
+        // A node prefers the secret file in its settings to `RINGDOVE_SECRET`. Without a named file, that variable may be meant for
+        // another cluster.
+        let prefers_file: bool =
+            !has_credentials(&variables.settings) && (named.is_some() || variables.secret.is_none());
+        let path: Option<PathBuf> = named.or(package_file.exists().then(|| package_file.to_owned()));
+        let of_file: Settings = match &path {
+            Some(path) => file::read(path, Some(&KEYS), &mut BTreeMap::new())?,
+            None => Settings::default(),
         };
-        let of_file: Settings = file.as_ref().map(|(_, settings)| settings.clone()).unwrap_or_default();
         let [quic, _, admin] =
-            listeners(&variables.settings.clone().or(of_file), &NodeConfig::default()).map(reachable);
+            listeners(&variables.settings.clone().or(of_file.clone()), &NodeConfig::default()).map(reachable);
+        let file = path.zip((prefers_file && has_credentials(&of_file)).then_some(of_file));
         Ok(NodeAccess { quic, admin, variables, file })
     }
 
-    /// Loads the credentials from `RINGDOVE_SECRET`, or else from the files that the environment names, or else from those that the
-    /// configuration file names.
+    /// Loads the credentials. Among the variables, `RINGDOVE_SECRET` takes precedence.
     ///
     /// # Errors
     /// Fails if the secret can't be used, or if `RINGDOVE_SECRET` is empty and nothing takes its place.
     pub fn credentials(&self) -> Result<Credentials, String> {
-        let has_credentials = |it: &Settings| it.secret_file.is_some() || it.certs.is_some();
-        let (origin, settings): (String, &Settings) = match (&self.variables.secret, &self.file) {
-            (Some(secret), _) => {
+        let (origin, settings): (String, &Settings) = match (&self.file, &self.variables.secret) {
+            (Some((path, settings)), _) => (path.display().to_string(), settings),
+            (None, Some(secret)) => {
                 return Credentials::choose(None, Some(secret.clone()), None)
                     .map_err(|error| format!("{SECRET_VARIABLE}: {error}"));
             }
-            (None, Some((path, settings))) if !has_credentials(&self.variables.settings) => {
-                (path.display().to_string(), settings)
-            }
-            _ => (variable_of("secret_file"), &self.variables.settings),
+            (None, None) => (variable_of("secret_file"), &self.variables.settings),
         };
         self.variables.check_missing(settings).map_err(|error| error.to_string())?;
         Credentials::choose(settings.secret_file.as_deref(), None, settings.certs.as_deref())
             .map_err(|error| format!("{origin}: {error}"))
     }
+}
+
+fn has_credentials(settings: &Settings) -> bool {
+    settings.secret_file.is_some() || settings.certs.is_some()
 }
 
 /// Replaces a wildcard address by the loopback address of its family.

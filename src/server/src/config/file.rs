@@ -12,9 +12,10 @@ use toml::de::{DeTable, DeValue};
 /// The placeholder in messages for text that may be a secret.
 const HIDDEN: &str = "…";
 
-/// Reads a TOML file, noting the line of every key.
+/// Reads a TOML file, noting the line of every key. With `only`, the function ignores all other keys.
 pub(super) fn read(
     path: &Path,
+    only: Option<&[&str]>,
     origins: &mut BTreeMap<&'static str, Origin>,
 ) -> Result<Settings, ConfigError> {
     let content =
@@ -55,6 +56,9 @@ pub(super) fn read(
     for (name, value) in table.get_ref() {
         let at = name.span().start;
         let name = name.get_ref().as_ref();
+        if only.is_some_and(|keys| known(name).is_none_or(|key| !keys.contains(&key))) {
+            continue;
+        }
         let refused = |at, reason| refused(at, Some(name), reason);
         let key = known(name).ok_or_else(|| refused(at, unknown("key", name)))?;
         if origins.contains_key(key) {

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 /// The directives that matter when a server is replaced, separated by spaces, each with what to do instead.
-const DIRECTIVES: [(&str, &str); 33] = [
+const DIRECTIVES: [(&str, &str); 36] = [
     ("bind port", "use `resp`, which takes an address with a port"),
     ("unixsocket", "use `unix-socket`"),
     ("unixsocketperm", "use `unix-socket-mode`"),
@@ -41,6 +41,9 @@ const DIRECTIVES: [(&str, &str); 33] = [
         "nothing replaces it: the node loads no modules, but has JSON documents and Bloom filters built in",
     ),
     ("include", "nothing replaces it: pass the included file to --config for advice on its directives"),
+    ("cluster-node-timeout", "use `failure-timeout`"),
+    ("lua-time-limit busy-reply-threshold", "use `op-timeout`, after which the node ends a script"),
+    ("client-query-buffer-limit", "use `max-pipeline-size`, which applies to all clients together"),
     ("maxclients", "use `max-clients`"),
     ("timeout", "use `idle-timeout`"),
     ("proto-max-bulk-len", "use `max-value-size`"),
@@ -49,7 +52,10 @@ const DIRECTIVES: [(&str, &str); 33] = [
     ("replicaof slaveof", "use `seed` to join a cluster, or `ringdove import` to copy a Redis server"),
     ("min-replicas-to-write min-slaves-to-write", "use `min-copies`, which also counts the primary"),
     ("cluster-enabled", "use `standalone` if clients expect a single server"),
-    ("cluster-announce-ip replica-announce-ip", "use `advertise-resp`"),
+    (
+        "cluster-announce-ip cluster-announce-hostname cluster-announce-port replica-announce-ip replica-announce-port",
+        "use `advertise-resp`",
+    ),
     (
         "notify-keyspace-events stream-node-max-entries slowlog-log-slower-than slowlog-max-len tcp-keepalive enable-debug-command",
         "use the setting of the same name, with an equals sign before its value",
@@ -91,7 +97,7 @@ pub(super) fn explain(text: &str) -> Option<String> {
     message.extend(directives.iter().filter_map(|name| Some(format!("\n  {name}: {}", advice(name)?))));
     let others: Vec<String> = directives.into_iter().filter(|name| advice(name).is_none()).collect();
     if !others.is_empty() {
-        message += &format!("\n  no setting replaces these directives: {}", others.join(", "));
+        message += &format!("\n  these have no direct counterpart: {}", others.join(", "));
     }
     Some(message)
 }

@@ -53,7 +53,7 @@ impl Sources {
         let mut origins = BTreeMap::new();
         let variables = Variables::read(environment)?;
         let file = match config.map(cleaned_path).or_else(|| variables.config.clone()) {
-            Some(path) => file::read(&path, &mut origins)?,
+            Some(path) => file::read(&path, None, &mut origins)?,
             None => Settings::default(),
         };
         for key in variables.settings.keys_set() {

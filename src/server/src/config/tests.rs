@@ -140,6 +140,9 @@ fn every_setting_can_come_from_every_source() {
         ("resp-tls", "true"),
         ("resp-tls-cert", "c.pem"),
         ("resp-tls-key", "k.pem"),
+        ("resp-tls-ca-cert", "ca.pem"),
+        ("resp-tls-auth-clients", "optional"),
+        ("admin-host", "proxy.example"),
         ("max-memory", "2GiB"),
         ("eviction", "volatile-ttl"),
         ("max-key-size", "1kb"),
@@ -690,6 +693,9 @@ fn comments_and_ignored_lines_in_credentials_are_refused() {
         // A secret in base64 may have several lines, and all of them count.
         assert_eq!(with(flag, "hunter2-hunter2\n\nhunter3\n").is_ok(), flag == "--secret-file", "{flag}");
     }
+    for text in ["#Ansible managed", "#\tcomment", "hunter2 # the password"] {
+        assert!(with("--require-pass-file", text).unwrap_err().contains("comment"), "{text}");
+    }
     // A cluster that runs with such a secret can change it node by node.
     let previous = file("# Managed by a tool\nhunter2-hunter2-hunter2\n");
     let secret = [("RINGDOVE_SECRET", "hunter2-hunter2-hunter2")];
@@ -742,14 +748,18 @@ fn the_advice_for_a_file_of_redis_names_every_directive() {
     for line in lines {
         assert!(advice.contains(&line.split(' ').next().unwrap().to_lowercase()), "{line}: {advice}");
     }
-    assert!(advice.ends_with("these directives: hz, masterauth\n  1 | …"), "{advice}");
+    assert!(advice.ends_with("no direct counterpart: hz, masterauth\n  1 | …"), "{advice}");
 }
 
 #[test]
 fn a_client_finds_a_node_where_the_node_finds_its_settings() {
     let secret = file("correct horse battery staple");
-    let text =
-        |port: u16| format!("quic = '0.0.0.0:{port}'\nadmin = '[::]:9'\nsecret-file = {:?}", secret.path());
+    let text = |port: u16| {
+        format!(
+            "removed = 1\nlog = 'loud'\nquic = '0.0.0.0:{port}'\nadmin = '[::]:9'\nsecret-file = {:?}",
+            secret.path()
+        )
+    };
     let [flag, variable, package] = [1, 2, 3].map(|port| file(&text(port)));
     let find = |config: Option<&Path>, environment: &[(&str, &str)]| {
         let environment = environment.iter().map(|(name, value)| (name.into(), value.into()));
@@ -766,6 +776,9 @@ fn a_client_finds_a_node_where_the_node_finds_its_settings() {
         assert_eq!([node.quic, node.admin].map(|it| it.to_string()), [quic, "[::1]:9"]);
         assert!(matches!(node.credentials(), Ok(Credentials::Secret(_))));
     }
+    // As for the node, a named file takes precedence over `RINGDOVE_SECRET`, which is too short here.
+    assert!(find(None, &[named, ("RINGDOVE_SECRET", "short")]).unwrap().credentials().is_ok());
+    assert!(find(None, &[("RINGDOVE_SECRET", "short")]).unwrap().credentials().is_err());
     let certs = find(None, &[("RINGDOVE_CERTS", "/c")]).unwrap().credentials();
     assert!(matches!(certs, Ok(Credentials::Certificates(_))));
     assert!(matches!(find(Some(Path::new("/no/where")), &[]), Err(ConfigError::Unreadable { .. })));

@@ -3,7 +3,7 @@
 //! An empty variable, such as a template's default, counts as unset.
 
 use super::names::{PREFIX, known, misspelt, place_of_secret, removed, unknown, variable_of};
-use super::{ConfigError, Settings};
+use super::{ConfigError, Settings, access};
 use ringdove_core::text::{cleaned, cleaned_path, items};
 use std::ffi::{OsStr, OsString};
 use std::path::PathBuf;
@@ -75,8 +75,10 @@ impl Variables {
     pub fn of_client(
         environment: impl IntoIterator<Item = (OsString, OsString)>,
     ) -> Result<Variables, ConfigError> {
-        let wanted: [&str; 7] = [CONFIG, SECRET, "SECRET_FILE", "CERTS", "QUIC", "ADMIN", "ADVERTISE"];
-        let is_wanted = |variable: &OsStr| name_of(variable).is_some_and(|name| wanted.contains(&name));
+        let is_wanted = |name: &str| {
+            [CONFIG, SECRET].contains(&name) || access::KEYS.iter().any(|key| key.eq_ignore_ascii_case(name))
+        };
+        let is_wanted = |variable: &OsStr| name_of(variable).is_some_and(is_wanted);
         let mut variables =
             Variables::read(environment.into_iter().filter(|(variable, _)| is_wanted(variable)))?;
         variables.missing.retain(|variable| variable == SECRET_VARIABLE);
@@ -118,11 +120,13 @@ fn check_verbatim(value: &OsStr) -> Result<(), String> {
     let value = value.to_string_lossy();
     if value.split_whitespace().any(|word| word.starts_with('#')) {
         return Err("has a `#` that may begin a comment, which Docker and systemd keep as part of the value: put the comment on a \
-                    line of its own"
-            .to_owned());
+             line of its own. If the node has run with this value, the comment is part of the name of its directory or file".to_owned());
     }
     match ["${", "$("].into_iter().find(|mark| value.contains(mark)) {
-        Some(mark) => Err(format!("contains `{mark}`, which nothing has expanded: write the value out")),
+        Some(mark) => Err(format!(
+            "contains `{mark}`, which nothing has expanded: write the value out. \
+             If the node has run with this value, `{mark}` is part of the name of its directory or file"
+        )),
         None => Ok(()),
     }
 }
