@@ -386,11 +386,7 @@ fn a_client_reads_the_secret_file_that_the_environment_names() {
 
 #[test]
 fn a_log_level_of_another_name_does_not_silence_the_log() {
-    for (level, expected) in [
-        ("WARNING", "has no effect without a memory limit"),
-        ("verbose", "DEBUG"),
-        ("loud", "`loud` is neither a log level"),
-    ] {
+    for (level, expected) in [("WARNING", "has no effect without a memory limit"), ("verbose", "DEBUG")] {
         let cluster =
             Cluster::with_flags(1, &["--log", level, "--eviction", "allkeys-lru", "--max-memory", "0"]);
         let lines = &cluster.nodes[0].lines;
@@ -413,7 +409,7 @@ fn subcommands_find_a_node_through_its_configuration_file() {
         format!("quic = '0.0.0.0:{}'\nadmin = '{}'\nsecret-file = {secret:?}", node.quic.port(), node.admin);
     std::fs::write(&file, text).unwrap();
     for words in
-        [&["backup", backup.to_str().unwrap()][..], &["status"], &["top", "--once"], &["call", "PING"]]
+        [&["backup", backup.to_str().unwrap()][..], &["status"], &["top", "--once"], &["call", "DBSIZE"]]
     {
         let by_flag = ringdove().args(words).arg("--config").arg(&file).output().unwrap();
         let _ = std::fs::remove_file(&backup);

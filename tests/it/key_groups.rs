@@ -58,15 +58,6 @@ fn every_move_names_the_fixed_settings_that_differ_and_the_keys_outside_their_gr
 }
 
 #[test]
-fn no_slip_beside_the_word_default_silently_costs_the_default_groups() {
-    let _permit = permit();
-    let node: Process = serving(&["--key-groups", "(default,shop:)"]);
-    let status: String = content(ringdove().args(["status", "--quic", &node.quic.to_string()]));
-    assert!(status.contains("saq:,shop:,unacked"), "{status}");
-    serving(&["--key-groups", "default.shop:"]).lines.wait_for("lacks the default groups");
-}
-
-#[test]
 fn a_cluster_keeps_the_default_list_of_an_earlier_release_without_a_warning() {
     let (_permit, directory) = (permit(), tempfile::tempdir().unwrap());
     let data: String = directory.path().display().to_string();

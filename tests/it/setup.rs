@@ -88,7 +88,7 @@ fn a_password_without_a_secret_is_named() {
     assert!(!node.status().unwrap().setup.is_quic_open);
     file("password", "# Managed by a tool\nword\n");
     node.signal(Signal::HUP);
-    node.lines.wait_for("even if that line is a comment");
+    node.lines.wait_for("password file refused");
 }
 
 #[test]

@@ -34,7 +34,7 @@ struct Counted {
 impl Counted {
     fn start(valgrind: &Path) -> Counted {
         let (files, mut wrapper) = (tempfile::tempdir().unwrap(), Command::new(valgrind));
-        wrapper.args(["--tool=callgrind", "--dump-before=*NodeCore::open_sink"]);
+        wrapper.args(["--tool=callgrind", "--dump-before=*NodeCore>::open_sink"]);
         wrapper.args(["--toggle-collect=*Engine>::tick", "--collect-atstart=yes"]);
         wrapper.arg(format!("--callgrind-out-file={}/counts", files.path().display()));
         let node = process::start_with(&["--threads", "1"], |command| {

@@ -60,7 +60,13 @@ fn of_words(words: &[&str]) -> Result<KeyGroups, String> {
     let mut groups: Vec<String> =
         words.iter().filter(|word| ![DEFAULT, NONE].contains(word)).map(|&word| word.to_owned()).collect();
     if !words.contains(&DEFAULT) {
-        return KeyGroups::new(groups);
+        let mentions_default = |word: &&&str| word.to_ascii_lowercase().contains(DEFAULT);
+        return match words.iter().find(mentions_default).filter(|_| !words.contains(&"bull:")) {
+            Some(word) => {
+                Err(format!("{} may lack a comma, and the list has no default groups", Quoted(word)))
+            }
+            None => KeyGroups::new(groups),
+        };
     }
     groups.extend(JOB_QUEUES.map(String::from));
     KeyGroups::new(groups).map(KeyGroups::with_celery)

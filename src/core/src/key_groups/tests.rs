@@ -63,6 +63,8 @@ fn lists_are_read_as_they_were_meant_or_refused() {
         "default,shop: # for the carts",
         "default,shop: // carts",
         "default,$shop_groups",
+        "default.shop:",
+        "app/default/",
     ] {
         let refusal: String = slip.parse::<KeyGroups>().unwrap_err();
         assert!(refusal.contains(" may ") && refusal.contains("exact{"), "{slip}: {refusal}");
@@ -74,21 +76,9 @@ fn lists_are_read_as_they_were_meant_or_refused() {
             assert_eq!(text.parse::<KeyGroups>(), meant.parse(), "{text}");
         }
     }
-    for literal in [
-        "default:",
-        "defaults:",
-        "Shop:",
-        "a|b",
-        "default|",
-        "nonce",
-        "$sys:",
-        "a#b",
-        "no,on",
-        "a[1]",
-        "[a-c]:,[x]",
-        "(a)",
-        "app/default/",
-    ] {
+    for literal in
+        ["bull:,default:", "Shop:", "a|b", "nonce", "$sys:", "a#b", "no,on", "a[1]", "[a-c]:,[x]", "(a)"]
+    {
         assert_eq!(literal.parse::<KeyGroups>().unwrap().to_string(), literal);
     }
 }

@@ -121,13 +121,6 @@ async fn dial_in_rounds(dialler: &Dialler) {
         match outlook {
             BootstrapStep::Form { needed } => {
                 tracing::info!(needed, "no seed is in a cluster: forming a new one");
-                let groups: String = config.key_groups.to_string();
-                if groups.to_ascii_lowercase().contains("default") && !config.key_groups.contains(b"bull:") {
-                    tracing::warn!(
-                        "the new cluster lacks the default groups for good, because each item of `{groups}` is a prefix. If you meant \
-                         the word `default`, separate it by a comma and form the cluster again"
-                    );
-                }
                 reported = Some(Instant::now());
             }
             BootstrapStep::Wait(reason)

@@ -41,10 +41,11 @@ pub fn run(seed: u64, mutation: Mutation) -> Result<OperationCounts, Violation> 
     run.cluster.run(2 * SECOND_US);
     let machine = run.cluster.random.below(2) as u16;
     let leaver: NodeId = nodes[usize::from(machine)];
+    let is_voter: bool = run.cluster.engine(leaver).is_leading();
     run.cluster.crash(nodes[usize::from(1 - machine)]);
     match has_witness {
         true => run.leave_beside_witness(leaver, machine)?,
-        false => run.leave_as_survivor(leaver)?,
+        false => run.leave_as_survivor(leaver, is_voter)?,
     }
     run.counts.lone_leavers += 1;
     run.audit()?;
@@ -75,7 +76,13 @@ impl Run {
         self.expect("the absent replicas continue without an operator", is_one)
     }
 
-    fn leave_as_survivor(&mut self, leaver: NodeId) -> Result<(), Violation> {
+    fn leave_as_survivor(&mut self, leaver: NodeId, is_voter: bool) -> Result<(), Violation> {
+        if !is_voter {
+            self.expect("a pair without its voter asks for an operator", |cluster| {
+                cluster.engine(leaver).remedy().is_some()
+            })?;
+            self.ask_operator()?;
+        }
         self.expect("the survivor of a pair continues", is_one)?;
         self.cluster.set_snapshot_rate(20);
         self.wait_below(5 * SECOND_US);

@@ -125,7 +125,8 @@ fn a_rebuild_beside_a_key_group_first_makes_room() {
         assert_eq!(
             call(&mut cluster, node, 1, &[b"SET", b"bull:0", b"new"]),
             b"+OK\r\n",
-            "the group accepts writes"
+            "the group accepts writes: {seed}, {eviction:?}, {rate}: {:?}",
+            fills(&cluster)
         );
         assert!(cluster.run_until(60 * SECOND_US, whole), "{:?}", fills(&cluster));
         settle(&mut cluster);

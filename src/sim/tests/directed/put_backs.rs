@@ -77,7 +77,7 @@ impl Run {
         self.cluster.pass(12 * SECOND_US);
         self.cluster.network.heal();
         self.cluster.pass(12 * SECOND_US);
-        assert!(whole(&self.cluster));
+        assert!(whole(&self.cluster), "{:?}", ringdove_sim::checks::unsettled(&self.cluster, &[]));
         assert!(self.cluster.live().into_iter().all(|node| self.cluster.engine(node).put_backs() == 0));
         self.ask("LRANGE q 0 -1") == QUEUE
     }
