@@ -93,11 +93,14 @@ fn with_group(seed: u64, eviction: EvictionPolicy, rate: u64, sessions: u64) -> 
     assert_eq!(fill(&mut cluster, node, "bull:", 490), 490);
     for number in 0..sessions {
         let key: String = format!("session{number}");
-        assert_eq!(
-            call(&mut cluster, node, 1, &[b"SET", key.as_bytes(), &[0; 2_000], b"EX", b"9999"]),
-            b"+OK\r\n"
-        );
-        cluster.run(20_000);
+        // A node of the group may be full until the next rebalancing has moved sessions away.
+        let is_accepted = |_| {
+            let is_ok = call(&mut cluster, node, 1, &[b"SET", key.as_bytes(), &[0; 2_000], b"EX", b"9999"])
+                == b"+OK\r\n";
+            cluster.run(if is_ok { 20_000 } else { SECOND_US });
+            is_ok
+        };
+        assert!((0..5).any(is_accepted), "seed {seed}, {key}: {:?}", fills(&cluster));
     }
     settle(&mut cluster);
     cluster
