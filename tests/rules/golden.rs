@@ -143,7 +143,7 @@ fn beginnings() -> [(&'static str, Vec<Vec<u8>>); 6] {
     const STORE: u8 = 37;
     let level = Level::NEWEST.0 as u8;
     let messages: [Vec<_>; 4] = [
-        variants(&[], 23..80),
+        variants(&[], 23..81),
         variants(&[STORE], 4..8),
         variants(&[REPORT, 1], 0..26),
         vec![vec![TABLE, 0, level]],

@@ -44,7 +44,7 @@ use ringdove_core::key_groups::Misfit;
 use ringdove_core::limits::OPERATION_BYTES_MAX;
 use ringdove_core::outcome::Unavailable;
 use ringdove_core::pubsub::TopicsVersion;
-use ringdove_core::table::{Member, Past, Table};
+use ringdove_core::table::{Fork, Member, Past, Table};
 use serde::{Deserialize, Serialize, Serializer};
 use std::net::SocketAddr;
 
@@ -544,6 +544,13 @@ pub enum Message<'a> {
     Silence(NodeId, Statement),
     /// The sender's links that are broken or have lost packets. The list replaces the sender's previous one.
     Links(Vec<LinkReport>),
+    /// A primary tells the target of its handover which records have survived the partition's latest failover.
+    Forked {
+        /// The partition.
+        partition: PartitionId,
+        /// The epoch that the failover began, and the last record that its primary inherited.
+        fork: Fork,
+    },
     /// Consecutive records of one partition, from its primary. This variant is not encoded with postcard, and must stay
     /// last, because serde would number any later variants differently when writing and when reading.
     #[serde(skip)]
@@ -558,6 +565,7 @@ impl Message<'_> {
             Message::Table(table) => table.level,
             Message::TableDelta(delta) => delta.table.level,
             Message::Report { report, .. } => report.since(),
+            Message::Forked { .. } => Level::RETURNED_POPS,
             _ => Level::OLDEST,
         }
     }

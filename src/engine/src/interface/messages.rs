@@ -36,6 +36,7 @@ impl Engine {
             | Message::WatchCommits { partition }
             | Message::Commit { partition, .. }
             | Message::Observed { partition }
+            | Message::Forked { partition, .. }
             | Message::RepliesReceived { partition, .. }
             | Message::Delta { partition, .. }
             | Message::DeltaAck { partition, .. } => self.partition_message(from, partition, message),

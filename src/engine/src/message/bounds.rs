@@ -121,6 +121,7 @@ impl Message<'_> {
             | Message::WatchCommits { .. }
             | Message::Commit { .. }
             | Message::Observed { .. }
+            | Message::Forked { .. }
             | Message::Wake { .. }
             | Message::Executed { .. }
             | Message::Claim { .. }

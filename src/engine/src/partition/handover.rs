@@ -9,8 +9,10 @@ use super::primary::Follower;
 use super::{Partition, Role};
 use crate::context::LaneState;
 use crate::controller::Report;
-use ringdove_core::ids::{Epoch, NodeId, Sequence};
+use crate::message::Message;
+use ringdove_core::ids::{Epoch, Level, NodeId, Sequence};
 use ringdove_core::mutants::Mutant;
+use ringdove_core::table::Fork;
 
 /// A handover in progress.
 #[derive(Clone, Copy, Debug)]
@@ -82,8 +84,9 @@ impl Partition {
     /// Reports to the controller once all writes are committed.
     pub(super) fn advance_handover(&mut self, lane: &mut LaneState) {
         let (partition, epoch) = (self.id, self.epoch);
-        let (Role::Primary(primary), Some(replica)) = (&mut self.role, &self.replica) else { return };
+        let (Role::Primary(primary), Some(replica)) = (&mut self.role, &mut self.replica) else { return };
         let is_committed: bool = primary.followers.unsent() == 0 && replica.commit == replica.last;
+        let own_fork: Option<Fork> = primary.fork();
         let Some(handover) = &mut primary.handover else { return };
         let has_all = |it: &Follower| it.node == handover.to && it.is_in_sync() && it.acked == replica.last;
         let drained: bool = is_committed && primary.followers.iter().any(has_all);
@@ -91,6 +94,11 @@ impl Partition {
             return;
         }
         handover.note_reported(lane);
+        // The next primary must be able to tell a deposed primary whether that node's last pops have run.
+        replica.committed_fork = own_fork.or(replica.committed_fork);
+        if let Some(fork) = replica.committed_fork.filter(|_| lane.view.table.level >= Level::RETURNED_POPS) {
+            lane.outbox.send(handover.to, &Message::Forked { partition, fork });
+        }
         tracing::debug!(%partition, %epoch, "drained; another replica may take over");
         let report = Report::HandoverReady { partition, epoch, to: handover.to };
         lane.outbox.report(report);

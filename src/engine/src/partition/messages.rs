@@ -39,6 +39,10 @@ impl Partition {
             Message::WatchCommits { .. } => self.announce_commits_to(lane, from),
             Message::Commit { epoch, commit, .. } => self.take_commit(lane, from, epoch, commit),
             Message::Observed { .. } => self.note_observed(lane, from),
+            Message::Forked { .. } if !self.follows(from) => lane.stats.refused.sender += 1,
+            Message::Forked { fork, .. } => {
+                self.replica.iter_mut().for_each(|it| it.committed_fork = Some(fork))
+            }
             Message::Base { attempt, .. } => self.handle_base(lane, from, attempt),
             Message::Reserved { attempt, has_room, .. } => self.reserved(lane, from, attempt, has_room),
             Message::MissingKeys { attempt, number, hashes, .. } => {

@@ -222,6 +222,8 @@ pub struct Replica {
     /// True if this replica has left the in-sync set while its node may have been marked as down. The node is then likely to get
     /// the partition back, so the entries become leftovers when the replica has been replaced.
     is_ousted: bool,
+    /// The start of the latest failover that a handover has followed. The records up to that point are committed.
+    committed_fork: Option<ringdove_core::table::Fork>,
     /// True if a learner has moved entries out of this old replica, which is therefore incomplete.
     pub is_consumed: bool,
     /// True if some of the entries that were moved out can no longer be moved back.

@@ -10,14 +10,14 @@ use ringdove_core::ids::{MapId, PartitionId};
 use ringdove_core::mutants::Mutant;
 use ringdove_core::pop_receipt::PopReceipt;
 use ringdove_core::resp::Proto;
-use ringdove_core::table::Table;
+use ringdove_core::table::{Fork, Table};
 
 /// The last argument of a conditional put-back, and of any other.
 const IF_LOGGED: &[u8] = b"IFLOGGED";
 const COMMITTED: &[u8] = b"COMMITTED";
 
 const UNKNOWN: &str =
-    "ERR the partition has changed its primary several times, and cannot tell whether the pop has run";
+    "ERR the partition has failed over several times, and cannot tell whether the pop has run";
 
 /// Whether a pop in this operation belongs to a blocking command. A client that tags its own pop may ask for the reply again, so its
 /// elements are never put back.
@@ -41,10 +41,16 @@ pub(crate) fn put_back_op(
 }
 
 impl Primary {
+    /// The start of this term, if it has inherited records without a handover.
+    pub(in crate::partition) fn fork(&self) -> Option<Fork> {
+        let (epoch, last, _) = self.began_with;
+        (last > self.handed_over).then_some(Fork { epoch, last })
+    }
+
     /// Answers a conditional put-back unless its pop is in this primary's log. Returns `None` if the operation has to run.
     ///
-    /// The pop is in the log if it ran in this term, or if this term directly follows the pop's epoch and began with the pop's record.
-    /// The put-back comes later in the same log, so it is never committed without the pop.
+    /// The pop is in the log if it ran in this term, or if the term that directly followed the pop's epoch began with the pop's record.
+    /// That term is this one, or one from which only handovers have led to this one. The put-back comes later in the same log, so it is never committed without the pop.
     #[inline]
     pub(super) fn skip_put_back(&mut self, cx: &mut Context<'_>, asked: Asked<'_>) -> Option<Executed> {
         let (Route::Session(SessionOp::PutBack), &[_, _, reply, IF_LOGGED]) =
@@ -54,7 +60,9 @@ impl Primary {
         };
         let (pop, (first_epoch, inherited, _)) = (PopReceipt::split(reply)?.1.position, self.began_with);
         let is_own: bool = first_epoch <= pop.epoch && matches!(asked.reply_to, ReplyTo::Local(_));
-        let is_inherited: bool = first_epoch.0 == pop.epoch.0 + 1 && pop.sequence <= inherited;
+        let forks = [Some(Fork { epoch: first_epoch, last: inherited }), cx.replica.committed_fork];
+        let is_inherited: bool =
+            forks.iter().flatten().any(|fork| fork.epoch.0 == pop.epoch.0 + 1 && pop.sequence <= fork.last);
         if is_own || is_inherited || cx.lane.view.config.mutation.is(Mutant::PutBackUnloggedPop) {
             return None;
         }
