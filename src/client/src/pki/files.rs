@@ -148,8 +148,7 @@ pub fn public_server_config(
     let key = PemFile::read(key_path)?.private_key()?;
     // Check only the leaf certificate. Which intermediates a client uses depends on the roots that the client trusts.
     let valid_until = accepted_until(&rustls::RootCertStore::empty(), &chain[..1]);
-    let config = rustls::ServerConfig::builder_with_provider(super::trust::provider())
-        .with_protocol_versions(super::trust::PUBLIC_VERSIONS)
+    let config = super::trust::public_server_builder()
         .and_then(|builder| builder.with_no_client_auth().with_single_cert(chain, key));
     let config = config.map_err(|error| FilesError::Tls(TlsError::Rustls(error)))?;
     Ok((config, valid_until))
@@ -170,9 +169,7 @@ pub fn verifying_clients(
     let verifier = super::trust::roots_of(file.certificates()?)
         .and_then(|roots| super::trust::client_verifier(&roots, admits_anonymous))
         .map_err(|error| file.invalid(error.to_string()))?;
-    let builder = rustls::ServerConfig::builder_with_provider(super::trust::provider())
-        .with_protocol_versions(super::trust::PUBLIC_VERSIONS)
-        .map_err(TlsError::Rustls)?;
+    let builder = super::trust::public_server_builder().map_err(TlsError::Rustls)?;
     Ok(builder.with_client_cert_verifier(verifier).with_cert_resolver(config.cert_resolver))
 }
 

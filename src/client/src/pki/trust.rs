@@ -24,7 +24,7 @@ const VALIDITY: Duration = Duration::from_secs(30 * 24 * 3_600);
 /// The age at which a node replaces a certificate that it has signed for itself.
 const RENEWED_AFTER: Duration = Duration::from_secs(24 * 3_600);
 /// The TLS versions for Redis clients, as in Redis; nodes and QUIC clients use TLS 1.3 only.
-pub(super) const PUBLIC_VERSIONS: &[&rustls::SupportedProtocolVersion] =
+const PUBLIC_VERSIONS: &[&rustls::SupportedProtocolVersion] =
     &[&rustls::version::TLS13, &rustls::version::TLS12];
 /// The application protocol (ALPN) of every ringdove connection. Its versions are negotiated in the hello, the first
 /// message that each side sends.
@@ -229,10 +229,7 @@ impl Trust {
     /// Returns [`TlsError::NotANode`] if this process has a client certificate.
     pub fn public_server_config(&self) -> Result<ServerConfig, TlsError> {
         let identity = self.identity(Role::Node, "ringdove node")?;
-        Ok(ServerConfig::builder_with_provider(provider())
-            .with_protocol_versions(PUBLIC_VERSIONS)?
-            .with_no_client_auth()
-            .with_cert_resolver(identity))
+        Ok(public_server_builder()?.with_no_client_auth().with_cert_resolver(identity))
     }
 
     /// Builds the configuration with which this process opens connections in the given role.
@@ -403,6 +400,12 @@ pub(super) fn client_verifier(
     if admits_anonymous { builder.allow_unauthenticated() } else { builder }
         .build()
         .map_err(|error| TlsError::Authority(error.to_string()))
+}
+
+/// Begins the configuration of a server for Redis clients.
+pub(super) fn public_server_builder()
+-> Result<rustls::ConfigBuilder<ServerConfig, rustls::WantsVerifier>, rustls::Error> {
+    ServerConfig::builder_with_provider(provider()).with_protocol_versions(PUBLIC_VERSIONS)
 }
 
 /// The cryptography of every TLS and QUIC connection.

@@ -87,7 +87,7 @@ use ringdove_core::hlc::Hlc;
 use ringdove_core::ids::{Epoch, NodeId, PartitionId, Sequence, Version};
 use ringdove_core::mutants::Mutant;
 use ringdove_core::small_map::SmallMap;
-use ringdove_core::table::Assignment;
+use ringdove_core::table::{Assignment, Fork};
 use ringdove_core::time::Now;
 use ringdove_store::record::{self, Effect};
 use ringdove_store::{Arena, Shard};
@@ -223,7 +223,7 @@ pub struct Replica {
     /// the partition back, so the entries become leftovers when the replica has been replaced.
     is_ousted: bool,
     /// The start of the latest failover that a handover has followed. The records up to that point are committed.
-    committed_fork: Option<ringdove_core::table::Fork>,
+    committed_fork: Option<Fork>,
     /// True if a learner has moved entries out of this old replica, which is therefore incomplete.
     pub is_consumed: bool,
     /// True if some of the entries that were moved out can no longer be moved back.

@@ -48,7 +48,7 @@ impl NodeAccess {
         // A node prefers the secret file in its settings to `RINGDOVE_SECRET`. Without a named file, that variable may be meant for
         // another cluster.
         let prefers_file: bool =
-            !has_credentials(&variables.settings) && (named.is_some() || variables.secret.is_none());
+            !variables.settings.names_credentials() && (named.is_some() || variables.secret.is_none());
         let path: Option<PathBuf> = named.or(package_file.exists().then(|| package_file.to_owned()));
         let of_file: Settings = match &path {
             Some(path) => file::read(path, Some(&KEYS), &mut BTreeMap::new())?,
@@ -56,7 +56,7 @@ impl NodeAccess {
         };
         let [quic, _, admin] =
             listeners(&variables.settings.clone().or(of_file.clone()), &NodeConfig::default()).map(reachable);
-        let file = path.zip((prefers_file && has_credentials(&of_file)).then_some(of_file));
+        let file = path.zip((prefers_file && of_file.names_credentials()).then_some(of_file));
         Ok(NodeAccess { quic, admin, variables, file })
     }
 
@@ -77,10 +77,6 @@ impl NodeAccess {
         Credentials::choose(settings.secret_file.as_deref(), None, settings.certs.as_deref())
             .map_err(|error| format!("{origin}: {error}"))
     }
-}
-
-fn has_credentials(settings: &Settings) -> bool {
-    settings.secret_file.is_some() || settings.certs.is_some()
 }
 
 /// Replaces a wildcard address by the loopback address of its family.

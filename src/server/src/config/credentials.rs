@@ -141,10 +141,10 @@ impl Password {
         if line.is_empty() {
             return Err(format!("the first line of {shown} is empty"));
         }
-        // The message must not tell its reader how the password begins.
         let words = || line.split(u8::is_ascii_whitespace);
         let has_comment: bool = words().count() > 1 && words().any(|word| word.starts_with(b"#"));
         if has_comment || lines.any(|line| !line.is_empty()) {
+            // The message must not tell its reader how the password begins.
             return Err(format!(
                 "{shown} has a comment or several lines, so the password is in doubt: leave only the password in the file"
             ));

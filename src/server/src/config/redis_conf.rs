@@ -92,7 +92,7 @@ pub(super) fn explain(text: &str) -> Option<String> {
     }
     let mut message: String =
         "the file has directives of Redis or Sentinel, but it must be TOML, with lines such as \
-                               `max-memory = \"4gb\"`. `ringdove node --help` lists all settings"
+         `max-memory = \"4gb\"`. `ringdove node --help` lists all settings"
             .to_owned();
     message.extend(directives.iter().filter_map(|name| Some(format!("\n  {name}: {}", advice(name)?))));
     let others: Vec<String> = directives.into_iter().filter(|name| advice(name).is_none()).collect();

@@ -127,6 +127,13 @@ macro_rules! settings {
     };
 }
 
+impl Settings {
+    /// Whether the settings name a secret file or a directory of certificates.
+    pub(super) fn names_credentials(&self) -> bool {
+        self.secret_file.is_some() || self.certs.is_some()
+    }
+}
+
 /// Parses the value of a field.
 macro_rules! parse {
     ($word:ident) => {

@@ -5,14 +5,14 @@ use ringdove_core::text::{Quoted, cleaned};
 use std::path::PathBuf;
 use std::str::FromStr;
 
-/// Whether a node asks something of its Redis clients. It is written like a [`Switch`], or as `optional`.
+/// Whether a node demands a protection, such as TLS, from Redis clients. The value is written like a [`Switch`], or as `optional`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Requirement {
-    /// The node does not offer it.
+    /// The node does not use the protection.
     Off,
-    /// The node serves clients with and without it.
+    /// The node serves clients with and without the protection.
     Optional,
-    /// The node refuses clients without it.
+    /// The node refuses clients without the protection.
     Required,
 }
 

@@ -87,7 +87,7 @@ impl Variables {
 
     /// Refuses an empty variable for a secret or a password, unless another source gives the secret or password.
     pub fn check_missing(&self, merged: &Settings) -> Result<(), ConfigError> {
-        let has_secret = self.secret.is_some() || merged.secret_file.is_some() || merged.certs.is_some();
+        let has_secret = self.secret.is_some() || merged.names_credentials();
         let is_needed = |variable: &&String| match variable.as_str() {
             "RINGDOVE_REQUIRE_PASS_FILE" => merged.require_pass_file.is_none(),
             "RINGDOVE_ACL_FILE" => merged.acl_file.is_none(),

@@ -49,8 +49,9 @@ impl Primary {
 
     /// Answers a conditional put-back unless its pop is in this primary's log. Returns `None` if the operation has to run.
     ///
-    /// The pop is in the log if it ran in this term, or if the term that directly followed the pop's epoch began with the pop's record.
-    /// That term is this one, or one from which only handovers have led to this one. The put-back comes later in the same log, so it is never committed without the pop.
+    /// The pop is in the log if the pop ran in the current term, or if the term after the pop's epoch began with the pop's record.
+    /// That later term must be the current term, or must have led to the current term through handovers alone. The put-back comes
+    /// later in the same log, so the put-back is never committed without the pop.
     #[inline]
     pub(super) fn skip_put_back(&mut self, cx: &mut Context<'_>, asked: Asked<'_>) -> Option<Executed> {
         let (Route::Session(SessionOp::PutBack), &[_, _, reply, IF_LOGGED]) =
