@@ -25,7 +25,7 @@ fn text(reply: &Reply) -> String {
     }
 }
 
-fn ask(client: &mut Resp, command: &str) -> String {
+pub fn ask(client: &mut Resp, command: &str) -> String {
     text(&client.words(command).expect("a reply"))
 }
 

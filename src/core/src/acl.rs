@@ -125,7 +125,7 @@ pub struct User {
     pub is_enabled: bool,
     /// Whether every password is accepted.
     pub needs_no_password: bool,
-    /// Whether each node also accepts its own `requirepass`. This is true for the default user until a rule removes
+    /// Whether each node also accepts its own `requirepass` at level 7. This is true for the default user until a rule removes
     /// that password. Restricting the default user's permissions therefore never removes its password.
     pub uses_node_password: bool,
     /// The accepted passwords.
@@ -206,16 +206,25 @@ impl User {
         Ok(())
     }
 
-    /// Whether every password is accepted at a node that has a `requirepass`, or has none.
-    pub fn is_open(&self, node_has_password: bool) -> bool {
-        self.needs_no_password || (self.uses_node_password && !node_has_password && self.passwords.is_empty())
+    /// Replaces all passwords, as CONFIG SET requirepass does. Without a password, every password is accepted.
+    pub fn set_password(&mut self, password: Option<PasswordHash>) {
+        (self.needs_no_password, self.uses_node_password) = (password.is_none(), false);
+        self.passwords = password.into_iter().collect();
+    }
+
+    /// Whether every password is accepted. [`Table::default_user`](crate::table::Table::default_user) adds the passwords of files.
+    pub fn is_open(&self) -> bool {
+        self.needs_no_password || (self.uses_node_password && self.passwords.is_empty())
+    }
+
+    /// Whether the user needs a password, or is off.
+    pub fn is_guarded(&self) -> bool {
+        !self.admits(None)
     }
 
     /// Whether a client that has sent the password `given`, or none, is authenticated as this user.
-    pub fn admits(&self, given: Option<PasswordHash>, node_password: Option<PasswordHash>) -> bool {
-        let mut accepted =
-            self.passwords.iter().copied().chain(node_password.filter(|_| self.uses_node_password));
-        self.is_enabled && (self.is_open(node_password.is_some()) || accepted.any(|hash| Some(hash) == given))
+    pub fn admits(&self, given: Option<PasswordHash>) -> bool {
+        self.is_enabled && (self.is_open() || given.is_some_and(|given| self.passwords.contains(&given)))
     }
 
     /// The user's own permissions, followed by its selectors.

@@ -7,12 +7,14 @@
 //! - `delta.rs` encodes a catalog, either whole or for a reader that has an earlier version.
 //! - `encodings.rs` records the encodings of named maps.
 //! - `host_names.rs` records the names that members announce to Redis clients.
+//! - `shared.rs` has the settings that the members share.
 //! - `users.rs` has the changes of users.
 
 mod change;
 mod delta;
 mod encodings;
 mod host_names;
+pub mod shared;
 #[cfg(test)]
 mod tests;
 mod users;
@@ -37,6 +39,8 @@ pub const CATALOG_BYTES_MAX: usize = 4 << 20;
 pub const PERMANENT_BYTES_MAX: usize = CATALOG_BYTES_MAX - SOURCE_BYTES_MAX - OVERHEAD_BYTES;
 /// The bytes that each entry and each function count in addition to their text. They bound the size of the indexes.
 const OVERHEAD_BYTES: usize = 256;
+/// Distinguishes the parameters that `CONFIG REWRITE` has stored from the other settings.
+const PARAMETER_PREFIX: &str = "config:";
 
 /// The source code of a script, with its hash.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -67,6 +71,8 @@ enum Definition {
     User(UserId, Arc<User>),
     /// The lines that have been in ACL files.
     AclLines(Arc<[users::LineDigest]>),
+    /// Exists since level 8.
+    Shared(Arc<shared::Shared>),
 }
 
 /// The name of an entry.
@@ -77,6 +83,7 @@ enum Key {
     Setting(String),
     User(String),
     AclLines,
+    Shared,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -173,13 +180,20 @@ impl Catalog {
         })
     }
 
-    /// Distinguishes the parameters that `CONFIG REWRITE` has stored from the other settings.
-    pub const PARAMETER_PREFIX: &str = "config:";
+    /// The setting in which `CONFIG REWRITE` stores a parameter at level 7.
+    pub fn setting_of_parameter(name: &str) -> String {
+        format!("{PARAMETER_PREFIX}{name}")
+    }
 
-    /// The names and the values of the parameters that `CONFIG REWRITE` has stored.
+    /// The names and the values of the parameters that `CONFIG REWRITE` has stored at level 7. They apply to the nodes without a
+    /// setting of their own. Only the memory limit remains once the cluster has adopted its [shared] settings.
+    pub fn stored_parameters(&self) -> impl Iterator<Item = (&str, &str)> {
+        self.settings().filter_map(|(name, value)| Some((name.strip_prefix(PARAMETER_PREFIX)?, value)))
+    }
+
+    /// The names and the values of the stored and of the shared parameters.
     pub fn parameters(&self) -> impl Iterator<Item = (&str, &str)> {
-        self.settings()
-            .filter_map(|(name, value)| Some((name.strip_prefix(Catalog::PARAMETER_PREFIX)?, value)))
+        self.stored_parameters().chain(self.shared().values().texts())
     }
 
     /// The number of scripts.
@@ -243,7 +257,7 @@ impl State {
                 }
             }
             Definition::User(..) => self.users.add(entry.offset),
-            Definition::Setting(..) | Definition::AclLines(_) => {}
+            Definition::Setting(..) | Definition::AclLines(_) | Definition::Shared(_) => {}
         }
         self.entries.insert(key, entry);
     }
@@ -261,7 +275,7 @@ impl State {
                 }
             }
             Definition::User(..) => self.users.remove(entry.offset),
-            Definition::Setting(..) | Definition::AclLines(_) => {}
+            Definition::Setting(..) | Definition::AclLines(_) | Definition::Shared(_) => {}
         }
     }
 
@@ -280,6 +294,7 @@ impl Definition {
             Definition::Setting(name, _) => Key::Setting(name.clone()),
             Definition::User(_, user) => Key::User(user.name.clone()),
             Definition::AclLines(_) => Key::AclLines,
+            Definition::Shared(_) => Key::Shared,
         }
     }
 
@@ -290,6 +305,7 @@ impl Definition {
             Definition::Setting(name, value) => setting_bytes(name, value),
             Definition::User(_, user) => users::user_bytes(user),
             Definition::AclLines(lines) => OVERHEAD_BYTES + lines.len() * users::LINE_BYTES,
+            Definition::Shared(shared) => shared.bytes(),
         }
     }
 

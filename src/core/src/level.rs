@@ -19,8 +19,10 @@ impl Level {
     /// The newest level that this build supports. Raise it when the messages between nodes first change after a
     /// release; a test detects such changes.
     pub const NEWEST: Level = Level(8);
-    /// From this level on, `survival` can be changed while the cluster runs.
-    pub const CHANGEABLE_SURVIVAL: Level = Level(8);
+    /// From this level on, the members [share](crate::catalog::shared) their parameters, their password and their ACL file.
+    pub const SHARED_SETTINGS: Level = Level(8);
+    /// From this level on, protected mode is the default, and the built-in secret admits no node to a cluster with a password.
+    pub const CLOSED_DOORS: Level = Level(8);
     /// From this level on, the members without a zone that share a machine are one failure domain.
     pub const MACHINE_DOMAINS: Level = Level(8);
     /// From this level on, the partition table lists the partitions that have lost their data, until an operator acknowledges that.

@@ -526,8 +526,6 @@ pub enum TableChange {
     SetReserve(ReserveBasis),
     /// Puts a member into quarantine, or ends the quarantine.
     Quarantine(Option<NodeId>),
-    /// Sets the rule for failures. Requires level 8.
-    SetSurvival(Survival),
     /// Removes a partition from [`Table::losses`]. Requires level 8.
     AcknowledgeLoss(PartitionId),
 }

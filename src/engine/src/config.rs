@@ -1,6 +1,7 @@
 //! Limits and timeouts of one engine.
 
 use crate::journal::buffer::FRAME_BYTES_MAX;
+use ringdove_core::acl::PasswordHash;
 use ringdove_core::failure_timeout::FailureTimeout;
 use ringdove_core::ids::Level;
 use ringdove_core::limits::BATCH_BYTES_MAX;
@@ -35,6 +36,15 @@ pub struct EngineConfig {
     pub machine_bytes: Option<u64>,
     /// Which entries are evicted when the limit is reached.
     pub eviction: EvictionPolicy,
+    /// The node's own password. The engine sets it from the node's [settings](crate::interface::Admin::edit_settings), like `eviction`
+    /// and `is_protected`.
+    pub password: Option<PasswordHash>,
+    /// Whether the node refuses Redis clients from other machines while the default user needs no password.
+    pub is_protected: bool,
+    /// Whether other machines can reach the node's Redis port.
+    pub is_exposed: bool,
+    /// False if the node has only the built-in secret, which is public.
+    pub has_secret: bool,
     /// The kind of server that this node announces to Redis clients and to the scripts that it runs.
     pub mode: ServerMode,
     /// How long an operation waits for a primary, for enough replicas or for the end of a handover.
@@ -152,6 +162,10 @@ impl Default for EngineConfig {
             bytes_max: 0,
             machine_bytes: None,
             eviction: EvictionPolicy::NoEviction,
+            password: None,
+            is_protected: false,
+            is_exposed: false,
+            has_secret: true,
             mode: ServerMode::Cluster,
             op_timeout_us: 8_000_000,
             minority_timeout_us: 500_000,

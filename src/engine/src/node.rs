@@ -31,6 +31,7 @@ mod cuts;
 mod departure;
 mod detector;
 pub mod directories;
+mod doors;
 mod doubts;
 mod events;
 mod forget;
@@ -67,7 +68,8 @@ mod upgrade;
 mod view;
 mod voter;
 
-pub(crate) use catalog::{latest_version, refuse};
+pub use crate::context::UpgradeStep;
+pub(crate) use catalog::{latest_version, other_users, refuse};
 use contact::Contact;
 pub use departure::UnreplicatedData;
 pub(crate) use departure::unreplicated;

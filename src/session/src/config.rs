@@ -1,18 +1,22 @@
-//! CONFIG GET and SET. The parameters of the slow log are set in this module, and all others through
-//! `Host::config_set`. `stored.rs` has CONFIG REWRITE.
+//! CONFIG GET and SET. The host validates the parameters. The cluster [shares](ringdove_core::catalog::shared) them, except for
+//! those that describe one machine. `own.rs` combines them with a node's own settings, and `stored.rs` has CONFIG REWRITE.
 
+mod own;
 mod stored;
 
-pub use stored::StoredParameters;
+pub use own::OwnSettings;
 pub(crate) use stored::{list as list_stored, rewrite, unset};
 
-use super::acl::after_config_set;
 use super::answer::{Answer, Context};
 use super::host::{ConfigSetError, Host, NodeInfo};
 use super::telemetry::Telemetry;
 use ringdove_commands::command::CommandError;
+use ringdove_commands::command::permissions::hash_password;
+use ringdove_core::acl::{DEFAULT_USER, PasswordHash, Rule};
+use ringdove_core::catalog::shared::{EVENTS, PASSWORD, SettingsChange, Value, Values};
+use ringdove_core::catalog::{CatalogChange, UserChange};
 use ringdove_core::glob::glob_matches_any_case;
-use ringdove_core::number::parse_integer;
+use ringdove_core::ids::Level;
 use ringdove_core::table::REPLICAS_MAX;
 use ringdove_core::text::cleaned;
 
@@ -23,10 +27,8 @@ pub const SLOW_LEN_MAX: &str = "slowlog-max-len";
 /// The maximum length of the slow log that can be set. An entry has a few KiB at most.
 pub const SLOW_LEN_BOUND: u32 = 100_000;
 
-/// The parameter that selects the keyspace notifications that all nodes publish.
-pub const EVENTS: &str = "notify-keyspace-events";
-/// The parameter that selects which members may continue after failures.
-pub const SURVIVAL: &str = "survival";
+/// The parameter with which a node keeps its cluster at the current level.
+pub const HOLD_LEVEL: &str = "hold-level";
 /// The parameter with the size of the blocks that approximate trimming removes from a stream.
 pub const STREAM_BLOCK_LEN: &str = "stream-node-max-entries";
 
@@ -72,21 +74,6 @@ pub(crate) fn get(cx: &mut Context<'_, impl Host>, patterns: &[&[u8]]) {
     }
 }
 
-/// Parses and validates the value of a slow log parameter. Returns `None` for any other parameter.
-fn slow_setting(name: &str, value: &str) -> Result<Option<i64>, CommandError> {
-    let (min, max) = match name {
-        SLOWER_THAN => (-1, i64::MAX),
-        SLOW_LEN_MAX => (0, SLOW_LEN_BOUND.into()),
-        _ => return Ok(None),
-    };
-    let number = parse_integer(value.as_bytes())
-        .ok_or_else(|| failed(name, "argument couldn't be parsed into an integer"))?;
-    if !(min..=max).contains(&number) {
-        return Err(failed(name, &format!("argument must be between {min} and {max} inclusive")));
-    }
-    Ok(Some(number))
-}
-
 /// CONFIG SET. `has_room` says that the members have been found to have room for the requested replicas.
 pub(crate) fn set(
     cx: &mut Context<'_, impl Host>,
@@ -113,17 +100,31 @@ pub(crate) fn set(
     {
         return Ok(Answer::AddReplicas(count));
     }
-    let answer = apply(parameters, cx.telemetry, cx.host)?;
-    // Any node may be the primary of a stream, so all nodes need the same size of blocks.
-    if let Some(at) = names.iter().position(|name| name == STREAM_BLOCK_LEN) {
-        let change = (names.swap_remove(at), Some(values[at].to_string()));
-        let answer = stored::configure(&mut [change].into_iter(), &mut cx.reply);
-        return Ok(after_config_set(cx, answer, args));
+    let mut local: Values = check(parameters, cx)?;
+    let shares: bool = cx.host.table().level >= Level::SHARED_SETTINGS;
+    let is_shared = |name: &str| !own::is_of_machine(name) && !matches!(name, "replicas" | "min-copies");
+    let shared: Values =
+        local.take_if(&|name| if shares { is_shared(name) } else { name == STREAM_BLOCK_LEN });
+    if let Some((name, _)) = local.iter().next() {
+        cx.host.set_parameters(&local, !shared.is_empty()).map_err(|reason| failed(name, &reason))?;
     }
-    if answer == Answer::Written {
-        cx.reply.ok();
-    }
-    Ok(after_config_set(cx, answer, args))
+    let default = cx.host.table().catalog.user(DEFAULT_USER);
+    let has_own_passwords: bool =
+        default.is_some_and(|(_, user)| !user.uses_node_password || !user.passwords.is_empty());
+    Ok(match local.get(PASSWORD) {
+        _ if shares && !shared.is_empty() => {
+            Answer::Catalog(CatalogChange::Settings(SettingsChange::Set(shared)))
+        }
+        // The remaining cases with a change of the cluster arise at level 7.
+        Some(&Value::Password(password)) if has_own_passwords => {
+            let rules: Vec<Rule> = password
+                .map_or(vec![Rule::NoPassword], |hash| vec![Rule::ResetPasswords, Rule::AddPassword(hash)]);
+            Answer::Catalog(CatalogChange::Users(UserChange::Set(DEFAULT_USER.to_owned(), rules)))
+        }
+        // Applications rely on the events from their next command.
+        _ if shared.is_empty() && local.get(EVENTS).is_some() => Answer::AwaitTable,
+        _ => stored::store(&mut shared.texts().map(|(name, text)| (name, Some(text))), &mut cx.reply),
+    })
 }
 
 /// Removes the option `force`, which may accompany `replicas`. Returns the number of replicas if it is valid and not forced.
@@ -138,46 +139,43 @@ fn replicas_to_check(parameters: &mut Vec<(&str, &str)>) -> Result<Option<u8>, C
     }
 }
 
-/// Sets all of the parameters, or none of them. Writes no reply.
-fn apply(
-    mut parameters: Vec<(&str, &str)>,
-    telemetry: &Telemetry,
-    host: &mut impl Host,
-) -> Result<Answer, CommandError> {
-    // Applications often set a parameter that they rely on to the value that it already has. Skip such parameters, so
-    // that an immutable one causes no error. `replicas` and `min-copies` are never skipped, because setting only one of
-    // them also changes the other. Nor is `maxmemory`, because the same number replaces a default limit by a fixed one.
-    visit_all(telemetry, host, &mut |name, value| {
-        parameters.retain(|parameter| {
-            *parameter != (name, value) || matches!(name, "replicas" | "min-copies" | "maxmemory")
-        });
-    });
-    let mut slow_settings = Vec::new();
-    for &(name, value) in &parameters {
-        slow_settings.extend(slow_setting(name, value)?.map(|value| (name, value)));
-    }
-    parameters.retain(|(name, _)| !slow_settings.iter().any(|(slow, _)| slow == name));
-    host.config_set(&parameters).map_err(|(index, error)| {
-        let name = parameters.get(index).map_or("", |(name, _)| name);
-        match error {
+/// Validates the parameters, and returns the values to set.
+fn check(mut parameters: Vec<(&str, &str)>, cx: &Context<'_, impl Host>) -> Result<Values, CommandError> {
+    let password: Option<Option<PasswordHash>> = match parameters.extract_if(.., |it| it.0 == PASSWORD).next()
+    {
+        Some((_, text)) if text.contains(char::REPLACEMENT_CHARACTER) => {
+            return Err(failed(PASSWORD, "argument must be UTF-8"));
+        }
+        given => given.map(|(_, text)| (!text.is_empty()).then(|| hash_password(text.as_bytes()))),
+    };
+    let is_current = |parameter: (&str, &str)| {
+        let mut is_current: bool = false;
+        visit_all(cx.telemetry, cx.host, &mut |name, value| is_current |= parameter == (name, value));
+        is_current
+    };
+    let mut values: Values = loop {
+        if parameters.is_empty() {
+            break Values::new();
+        }
+        let (index, error) = match cx.host.check_parameters(&parameters) {
+            Ok(values) => break values,
+            Err(refusal) => refusal,
+        };
+        let (name, value) = parameters.remove(index);
+        return Err(match error {
+            // Applications often set a parameter that they rely on to the value that it already has.
+            _ if is_current((name, value)) => continue,
             ConfigSetError::Unknown => CommandError::err(format_args!(
                 "Unknown option or number of arguments for CONFIG SET - '{name}'"
             )),
             ConfigSetError::Immutable => failed(name, "can't set immutable config"),
             ConfigSetError::Invalid(reason) => failed(name, &reason),
-        }
-    })?;
-    for (name, value) in slow_settings {
-        match name {
-            SLOWER_THAN => telemetry.set_slower_than_us(value),
-            _ => telemetry.set_slow_len_max(value as usize),
-        }
+        });
+    };
+    if let Some(password) = password {
+        values.insert(PASSWORD, Value::Password(password));
     }
-    // Delay the reply until all nodes have the new setting, because applications rely on it from their next command.
-    if parameters.iter().any(|(name, _)| [EVENTS, SURVIVAL].contains(name)) {
-        return Ok(Answer::AwaitTable);
-    }
-    Ok(Answer::Written)
+    Ok(values)
 }
 
 fn failed(name: &str, reason: &str) -> CommandError {

@@ -134,7 +134,7 @@ impl Connection {
         remote: SocketAddr,
         local: SocketAddr,
         now: Now,
-        password: Option<&[u8]>,
+        password: Option<ringdove_core::acl::PasswordHash>,
         limits: ConnectionLimits,
     ) -> Connection {
         Connection {

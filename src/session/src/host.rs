@@ -3,9 +3,10 @@
 
 use super::backend::Backend;
 use super::sentinel::Condition;
-use super::{ClientCounts, KeyCounts, MemoryStats, PartialInfo, StoredParameters};
+use super::{ClientCounts, KeyCounts, MemoryStats, OwnSettings, PartialInfo};
 pub use ringdove_commands::op::{Op, Submitted};
-use ringdove_core::acl::{DEFAULT_USER, User};
+use ringdove_core::acl::{DEFAULT_USER, PasswordHash, User};
+use ringdove_core::catalog::shared::Values;
 pub use ringdove_core::clients::ConnectionId;
 use ringdove_core::clients::{TrackingCounts, TrackingOptions};
 use ringdove_core::ids::{MapId, NodeId, PartitionId};
@@ -95,12 +96,12 @@ pub trait NodeInfo {
     fn key_counts(&self) -> KeyCounts {
         KeyCounts::default()
     }
-    /// Whether the node derives its memory limit, because none is configured.
-    fn has_default_memory_limit(&self) -> bool {
+    /// The node's own password, which [`Table::default_user`] combines with those of the cluster.
+    fn password(&self) -> Option<PasswordHash>;
+    /// Whether the node refuses clients from other machines while the default user needs no password.
+    fn is_protected(&self) -> bool {
         false
     }
-    /// The node's `requirepass`, which is the password of the default user until ACL gives that user another one.
-    fn password(&self) -> Option<&[u8]>;
     /// Calls `visit` with the CONFIG name and the value of every parameter.
     fn config(&self, _visit: &mut dyn FnMut(&str, &str)) {}
     /// Calls `visit` for the *other* connections whose IDs are in a range that is not empty. If there are too many for one turn,
@@ -173,13 +174,9 @@ pub trait NodeInfo {
     fn keeps_data(&self) -> bool {
         false
     }
-    /// Whether CONFIG SET has set a password that a restart would remove.
-    fn has_temporary_password(&self) -> bool {
-        false
-    }
-    /// What the node knows about the parameters that the cluster stores.
-    fn stored_parameters(&self) -> StoredParameters {
-        StoredParameters::default()
+    /// The node's own settings.
+    fn own_settings(&self) -> OwnSettings {
+        OwnSettings::default()
     }
     /// Whether DEBUG is allowed.
     fn debug_allowed(&self) -> bool {
@@ -209,11 +206,20 @@ pub trait Host: NodeInfo {
     /// The address to redirect a client to, if the node is configured to send redirects and the partition's primary
     /// is another node.
     fn redirect(&self, partition: PartitionId) -> Option<SocketAddr>;
-    /// Sets all of the parameters, or none of them if one is invalid.
+    /// Validates the parameters of a CONFIG SET, and returns their values as CONFIG GET would show them.
     ///
     /// # Errors
     /// The index of the first parameter that can't be set, and the reason.
-    fn config_set(&mut self, parameters: &[(&str, &str)]) -> Result<(), (usize, ConfigSetError)>;
+    fn check_parameters(&self, _parameters: &[(&str, &str)]) -> Result<Values, (usize, ConfigSetError)> {
+        Err((0, ConfigSetError::Immutable))
+    }
+    /// Sets valid values that the catalog does not hold. `needs_majority` says that a change of the catalog follows.
+    ///
+    /// # Errors
+    /// The reason why nothing was changed.
+    fn set_parameters(&mut self, _values: &Values, _needs_majority: bool) -> Result<(), String> {
+        Ok(())
+    }
     /// Sets the counters behind [`NodeInfo::stats`] to zero.
     fn reset_stats(&mut self);
     /// Reads the node's ACL file, and returns its users ordered by name.

@@ -80,9 +80,7 @@ pub use calls::{Call, CallAccounts, CallUser, Calls, LoginError};
 pub use catalog::{CatalogCommand, CatalogQuery, CatalogUpdate};
 pub use client::{ClientCounts, ClientState, ClientStates};
 pub use cluster::has_port;
-pub use config::{
-    EVENTS, SLOW_LEN_BOUND, SLOW_LEN_MAX, SLOWER_THAN, STREAM_BLOCK_LEN, SURVIVAL, StoredParameters,
-};
+pub use config::{HOLD_LEVEL, OwnSettings, SLOW_LEN_BOUND, SLOW_LEN_MAX, SLOWER_THAN, STREAM_BLOCK_LEN};
 pub use connection::{Connection, ConnectionLimits, life};
 pub use host::{
     ClientInfo, ConfigSetError, ConnectionId, Host, JournalStats, LinkInfo, LocalReplica, NodeInfo, NodeTask,

@@ -2,6 +2,8 @@
 
 use super::Connection;
 use super::testing::{START_MS, TestNode, script, script_on, sent};
+use crate::Telemetry;
+use std::rc::Rc;
 
 #[test]
 fn replies_of_resp2() {
@@ -83,20 +85,21 @@ fn replies_of_resp3() {
 fn the_password_is_not_revealed() {
     let mut node = TestNode::new(1);
     node.password = Some(b"hush".to_vec());
-    let mut connection = node.connect();
+    let telemetry: Rc<Telemetry> = Rc::default();
+    telemetry.set_slower_than_us(0);
+    let mut connection = node.connect().on_thread(0, telemetry);
     script_on(
         &mut node,
         &mut connection,
         "
         CONFIG GET * => -NOAUTH Authentication required.
         AUTH hush => +OK
-        CONFIG SET slowlog-log-slower-than 0 => +OK
         AUTH hush => +OK
         AUTH default hush => +OK
         AUTH hushh => -WRONGPASS invalid username-password pair or user is disabled.
         HELLO 2 AUTH default hush => *14 $6 server $5 redis $7 version $5 8.4.0 $5 proto :2 $2 id :7 $4 mode $7 cluster $4 role $6 master $7 modules *0
-        CONFIG SET requirepass hush => -ERR Unknown option or number of arguments for CONFIG SET - 'requirepass'
-        ACL LIST => *1 $27 user default on ~* &* +@all
+        CONFIG SET requirepass hush port 1 => -ERR CONFIG SET failed (possibly related to argument 'port') - can't set immutable config
+        ACL LIST => *1 $93 user default on #dc8331bcb2283e89d275a1c2fe66f7bf5ac3163ec1967f149dd7e27906365f0c ~* &* +@all
         ",
     );
     connection
@@ -107,18 +110,14 @@ fn the_password_is_not_revealed() {
 
 #[test]
 fn slow_commands_are_kept() {
-    let mut node = TestNode::new(4);
-    let mut connection = node.connect();
+    let (mut node, telemetry) = (TestNode::new(4), Rc::<Telemetry>::default());
+    let mut connection = node.connect().on_thread(0, telemetry.clone());
     let seconds = START_MS / 1_000;
     script_on(
         &mut node,
         &mut connection,
         "
         CONFIG GET slowlog* => *4 $23 slowlog-log-slower-than $5 10000 $15 slowlog-max-len $3 128
-        CONFIG SET slowlog-log-slower-than x => -ERR CONFIG SET failed (possibly related to argument 'slowlog-log-slower-than') - argument couldn't be parsed into an integer
-        CONFIG SET slowlog-log-slower-than -2 => -ERR CONFIG SET failed (possibly related to argument 'slowlog-log-slower-than') - argument must be between -1 and 9223372036854775807 inclusive
-        CONFIG SET slowlog-max-len 7 port 1 => -ERR CONFIG SET failed (possibly related to argument 'port') - can't set immutable config
-        CONFIG GET slowlog-max-len => *2 $15 slowlog-max-len $3 128
         CLIENT SETNAME me => +OK
         SET k v => +OK
         SLOWLOG LEN => :0
@@ -146,23 +145,12 @@ fn slow_commands_are_kept() {
     let kept = format!("*3 $3 SET $1 k $147 {}... (72 more bytes)", "v".repeat(128));
     assert!(said.contains(&kept), "{said}");
     assert!(said.contains(" :25000 ") && said.ends_with(":2"), "{said}");
-    script_on(
-        &mut node,
-        &mut connection,
-        "
-        CONFIG SET slowlog-max-len 1 => +OK
-        SLOWLOG LEN => :1
-        SLOWLOG RESET => +OK
-        SLOWLOG GET => *0
-        CONFIG SET slowlog-log-slower-than 0 => +OK
-        PING => +PONG
-        SLOWLOG LEN => :1
-        CONFIG SET slowlog-log-slower-than -1 => +OK
-        SLOWLOG RESET => +OK
-        PING => +PONG
-        SLOWLOG LEN => :0
-        ",
-    );
+    telemetry.set_slow_len_max(1);
+    script_on(&mut node, &mut connection, "SLOWLOG LEN => :1 \n SLOWLOG RESET => +OK \n SLOWLOG GET => *0");
+    telemetry.set_slower_than_us(0);
+    script_on(&mut node, &mut connection, "PING => +PONG \n SLOWLOG LEN => :1");
+    telemetry.set_slower_than_us(-1);
+    script_on(&mut node, &mut connection, "SLOWLOG RESET => +OK \n PING => +PONG \n SLOWLOG LEN => :0");
 }
 
 fn section(connection: &mut Connection, node: &mut TestNode, name: &str) -> String {

@@ -7,7 +7,7 @@ use super::host::{ClientInfo, ConnectionId, Host};
 use super::pubsub;
 use super::transaction::Transaction;
 use ringdove_commands::command::{CommandError, CommandSpec, Flags};
-use ringdove_core::acl::DEFAULT_USER;
+use ringdove_core::acl::{DEFAULT_USER, PasswordHash};
 use ringdove_core::ids::MapId;
 use ringdove_core::resp::Proto;
 use ringdove_core::time::Now;
@@ -38,7 +38,7 @@ pub(crate) enum Access {
 }
 
 impl Access {
-    fn initial(password: Option<&[u8]>) -> Access {
+    fn initial(password: Option<PasswordHash>) -> Access {
         if password.is_none() { Access::All } else { Access::Unauthenticated }
     }
 }
@@ -52,6 +52,8 @@ pub struct Session {
     pub(crate) hooks: Hooks,
     /// Whether the client has sent the password for sentinels, which gives no access to data.
     pub(crate) has_sentinel_password: bool,
+    /// Whether protected mode refuses the client, whatever it sends.
+    pub(crate) is_denied: bool,
     pub(crate) sentinel_use: super::sentinel::SentinelUse,
     pub(crate) login: Login,
     pub(crate) replies: ReplyMode,
@@ -66,13 +68,14 @@ impl Session {
         remote: SocketAddr,
         local: SocketAddr,
         now: Now,
-        password: Option<&[u8]>,
+        password: Option<PasswordHash>,
     ) -> Session {
         let info = ClientInfo::new(id, remote, local, now);
         Session {
             info,
             access: Access::initial(password),
             has_sentinel_password: false,
+            is_denied: false,
             sentinel_use: Default::default(),
             hooks: Hooks::RESTRICTED,
             login: Login::default(),

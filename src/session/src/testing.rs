@@ -7,8 +7,11 @@ use super::{
     Backend, ClientInfo, ConfigSetError, Connection, ConnectionId, ConnectionLimits, Host, LinkInfo,
     NodeInfo, Op, OpId, Stats, Submitted,
 };
+use ringdove_commands::command::permissions::hash_password;
 use ringdove_commands::command::{Environment, Flags, Request, ScriptRun, Slice, execute};
+use ringdove_core::acl::PasswordHash;
 use ringdove_core::catalog::CatalogRequest;
+use ringdove_core::catalog::shared::Values;
 use ringdove_core::clients::{Question, Tally};
 use ringdove_core::forget::{ForgetError, Forgetting};
 use ringdove_core::hlc::Hlc;
@@ -157,7 +160,7 @@ impl TestNode {
     pub fn connect_with(&self, limits: ConnectionLimits) -> Connection {
         let (remote, local) =
             (SocketAddr::from(([10, 0, 0, 9], 5000)), SocketAddr::from(([127, 0, 0, 1], 6379)));
-        Connection::new(ConnectionId(7), remote, local, self.now, self.password.as_deref(), limits)
+        Connection::new(ConnectionId(7), remote, local, self.now, NodeInfo::password(self), limits)
     }
 
     pub fn bytes_used(&self) -> u64 {
@@ -317,8 +320,8 @@ impl NodeInfo for TestNode {
             ..Stats::default()
         }
     }
-    fn password(&self) -> Option<&[u8]> {
-        self.password.as_deref()
+    fn password(&self) -> Option<PasswordHash> {
+        self.password.as_deref().map(hash_password)
     }
     fn config(&self, visit: &mut dyn FnMut(&str, &str)) {
         self.config.iter().for_each(|(name, value)| visit(name, value));
@@ -479,17 +482,22 @@ impl Host for TestNode {
     fn redirect(&self, _: PartitionId) -> Option<SocketAddr> {
         self.moved
     }
-    fn config_set(&mut self, parameters: &[(&str, &str)]) -> Result<(), (usize, ConfigSetError)> {
-        for (index, (name, value)) in parameters.iter().enumerate() {
-            match *name {
+    fn check_parameters(&self, parameters: &[(&str, &str)]) -> Result<Values, (usize, ConfigSetError)> {
+        let mut values = Values::new();
+        for (index, &(name, value)) in parameters.iter().enumerate() {
+            match name {
                 "port" => return Err((index, ConfigSetError::Immutable)),
                 "maxmemory" if value.parse::<u64>().is_err() => {
                     return Err((index, ConfigSetError::Invalid("argument must be a memory value".into())));
                 }
-                "maxmemory" => self.config[0].1 = (*value).to_owned(),
+                "maxmemory" => values.insert_text(name, value),
                 _ => return Err((index, ConfigSetError::Unknown)),
             }
         }
+        Ok(values)
+    }
+    fn set_parameters(&mut self, values: &Values, _: bool) -> Result<(), String> {
+        values.text("maxmemory").into_iter().for_each(|value| self.config[0].1 = value.to_owned());
         Ok(())
     }
     fn reset_stats(&mut self) {}

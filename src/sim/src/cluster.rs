@@ -34,6 +34,7 @@ use ringdove_engine::config::EngineConfig;
 use ringdove_engine::interface::{Engine, EngineView};
 use ringdove_engine::membership::MembershipConfig;
 use ringdove_engine::node::{Finding, InquiryId, Output};
+use ringdove_session::OwnSettings;
 use std::collections::{BTreeMap, BTreeSet, BinaryHeap};
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -122,6 +123,8 @@ pub struct Cluster {
     pub has_slow_syncs: bool,
     /// Whether processes that start from now on prevent the cluster from raising its level.
     pub holds_level: bool,
+    /// The flags of the nodes that start from now on. A node without any declares nothing.
+    pub own_settings: OwnSettings,
     /// The random number generator that decides which new processes behave like the previous release. Once the cluster has
     /// upgraded its protocol, no further process does. `None` if all processes run the current version.
     pub earlier_builds: Option<Random>,
@@ -207,6 +210,7 @@ impl Cluster {
             syncs_only_copies: false,
             has_slow_syncs: true,
             holds_level: config.holds_level,
+            own_settings: OwnSettings::default(),
             earlier_builds: None,
             shares_lanes: false,
             job_us: None,
@@ -331,6 +335,10 @@ impl Cluster {
         let mut engine = Engine::new(member, config, MembershipConfig::default(), self.random.next());
         engine.set_key_groups(self.key_groups.clone());
         engine.set_stopwatch(scripts::stopwatch(node));
+        if !self.own_settings.flags().is_empty() {
+            let now: Now = engine.clocks(node_spec.clock.read(self.now_us));
+            engine.admin(now).edit_settings(&|own| own.clone_from(&self.own_settings));
+        }
         if self.outcomes.is_some() && config.bytes_max > 0 {
             let now: Now = engine.clocks(node_spec.clock.read(self.now_us));
             engine.admin(now).watch_evictions(self.evictions.watch(config.eviction));
@@ -682,6 +690,7 @@ impl Cluster {
             Output::Removed
             | Output::Twin(_)
             | Output::Stale
+            | Output::SecretNeeded
             | Output::UnwantedDirectory(_)
             | Output::OlderCluster(_) => self.crash(node),
             Output::TableChanged => {

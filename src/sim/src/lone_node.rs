@@ -4,6 +4,7 @@
 
 use bytes::Bytes;
 use ringdove_commands::op::ReplyBytes;
+use ringdove_core::acl::PasswordHash;
 use ringdove_core::forget::{ForgetError, Forgetting};
 use ringdove_core::ids::{Epoch, Incarnation, Level, NodeId, PartitionId, TableVersion};
 use ringdove_core::loss::{AcceptLossError, Loss};
@@ -17,8 +18,8 @@ use ringdove_engine::interface::{Engine, EngineSink};
 use ringdove_engine::membership::MembershipConfig;
 use ringdove_engine::node::Output;
 use ringdove_session::{
-    Backend, CatalogCommand, ConfigSetError, Connection, ConnectionId, ConnectionLimits, Host, NodeInfo, Op,
-    OpId, ScriptLocation, Submitted,
+    Backend, CatalogCommand, Connection, ConnectionId, ConnectionLimits, Host, NodeInfo, Op, OpId,
+    ScriptLocation, Submitted,
 };
 use std::hint::black_box;
 use std::net::SocketAddr;
@@ -177,7 +178,7 @@ impl NodeInfo for Node {
     fn table(&self) -> &Table {
         &self.table
     }
-    fn password(&self) -> Option<&[u8]> {
+    fn password(&self) -> Option<PasswordHash> {
         None
     }
 }
@@ -265,9 +266,6 @@ impl Host for Node {
     }
     fn redirect(&self, _: PartitionId) -> Option<SocketAddr> {
         None
-    }
-    fn config_set(&mut self, _: &[(&str, &str)]) -> Result<(), (usize, ConfigSetError)> {
-        Ok(())
     }
     fn reset_stats(&mut self) {}
     fn kill(&mut self, _: ConnectionId) {}

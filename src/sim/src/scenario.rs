@@ -289,6 +289,7 @@ impl Run {
         let mut cluster = Cluster::new(random.next(), terms.network, terms.engine, terms.settings);
         cluster.outcomes = Some(Vec::new());
         cluster.key_groups = draw_key_groups(scenario.seed);
+        crate::workload::give_flags(&mut cluster);
         cluster.timeouts = terms.draw_timeouts(&mut Random::new(scenario.seed ^ 0x71_3E));
         tracing::info!(timeouts = ?cluster.timeouts, "failure timeouts");
         cluster.earlier_builds = is_mixed.then_some(builds);

@@ -98,7 +98,13 @@ impl Secret {
 
     /// Whether this secret or the [previous](Secret::with_previous) one is the built-in development secret.
     pub fn is_development(&self) -> bool {
-        self.bytes.as_slice() == DEVELOPMENT || self.previous().is_some_and(Secret::is_development)
+        self.is_built_in() || self.previous().is_some_and(Secret::is_built_in)
+    }
+
+    /// Whether this secret itself is the built-in one.
+    #[doc(hidden)]
+    pub fn is_built_in(&self) -> bool {
+        self.bytes.as_slice() == DEVELOPMENT
     }
 
     /// Whether a line of the secret looks like a comment, which a template may have added to its file.

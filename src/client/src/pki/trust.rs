@@ -42,6 +42,8 @@ pub struct Trust {
     source: Source,
     reset_key: Arc<Zeroizing<[u8; 32]>>,
     development: bool,
+    /// The index of the root of the real secret, if the other secret is the built-in one.
+    real_root: Option<usize>,
 }
 
 #[derive(Clone)]
@@ -95,6 +97,10 @@ impl Trust {
             source: Source::Derived(Arc::new(authority)),
             reset_key: Arc::new(secret.derive(b"stateless reset")),
             development: secret.is_development(),
+            real_root: [Some(secret), secret.previous()]
+                .into_iter()
+                .flatten()
+                .position(|it| !it.is_built_in()),
         })
     }
 
@@ -111,6 +117,7 @@ impl Trust {
             source: Source::Anonymous,
             reset_key: Arc::new(Zeroizing::new(rand::random())),
             development: false,
+            real_root: None,
         })
     }
 
@@ -143,6 +150,7 @@ impl Trust {
             source: Source::Issued { role, key: Arc::new(key), valid_until },
             reset_key: Arc::new(reset_key),
             development: false,
+            real_root: None,
         })
     }
 
@@ -166,6 +174,7 @@ impl Trust {
             source: Source::Issued { role: Role::Node, key: Arc::new(key), valid_until },
             reset_key: Arc::new(derive(&[issuer], b"stateless reset")),
             development: false,
+            real_root: None,
         }
     }
 
@@ -183,14 +192,24 @@ impl Trust {
     /// Whether a node has signed `certificate` with the previous secret, and not with the current one.
     #[doc(hidden)]
     pub fn is_of_previous_secret(&self, certificate: &CertificateDer<'_>) -> bool {
-        let Ok(certificate) = ParsedCertificate::try_from(certificate) else { return false };
-        let is_signed_by = |index: usize| {
-            let root = RootCertStore { roots: vec![self.roots.roots[index].clone()] };
-            let algorithms = provider().signature_verification_algorithms.all;
+        self.has_previous_secret() && self.is_signed_by(1, certificate) && !self.is_signed_by(0, certificate)
+    }
+
+    /// Whether a peer whose `certificate` was accepted may have nothing but the built-in secret.
+    #[doc(hidden)]
+    pub fn is_of_built_in_secret(&self, certificate: &CertificateDer<'_>) -> bool {
+        // Anyone can let the built-in authority endorse another one, so only a signature of the real authority proves anything.
+        self.development && !self.real_root.is_some_and(|index| self.is_signed_by(index, certificate))
+    }
+
+    /// Whether the root at `index` has signed `certificate` itself.
+    fn is_signed_by(&self, index: usize, certificate: &CertificateDer<'_>) -> bool {
+        let root = RootCertStore { roots: vec![self.roots.roots[index].clone()] };
+        let algorithms = provider().signature_verification_algorithms.all;
+        ParsedCertificate::try_from(certificate).is_ok_and(|certificate| {
             verify_server_cert_signed_by_trust_anchor(&certificate, &root, &[], UnixTime::now(), algorithms)
                 .is_ok()
-        };
-        self.has_previous_secret() && is_signed_by(1) && !is_signed_by(0)
+        })
     }
 
     /// Returns the time at which peers stop accepting the certificate of this process. Returns `None` for credentials

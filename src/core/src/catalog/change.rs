@@ -4,6 +4,7 @@
 //! catalog records the outcome in a [`Receipt`], which also prevents a repeated request from being applied again.
 
 use super::encodings::{self, Encodings, MapOpening, encoding_bytes};
+use super::shared::{Outcome, SECRET_ADVICE, SettingsChange};
 use super::{
     CATALOG_BYTES_MAX, Catalog, Definition, Entry, Key, OVERHEAD_BYTES, Origin, PERMANENT_BYTES_MAX, Script,
     State, UserChange, library_bytes, lower_case, setting_bytes,
@@ -53,6 +54,8 @@ pub enum CatalogChange {
     OpenMap(MapOpening),
     /// Replaces the encodings of a standby's maps, for the import with this id.
     Encodings(ImportId, Encodings),
+    /// Changes the settings that the members share. Requires level 8.
+    Settings(SettingsChange),
 }
 
 /// What happens to existing libraries when libraries are added.
@@ -115,6 +118,12 @@ pub enum Refusal {
     /// The table has no room for a further map.
     #[error("NOMAP there are too many maps")]
     TooManyMaps,
+    /// The change would guard the user `default` in a cluster whose members have only the built-in secret.
+    #[error(
+        "ERR Several nodes need a secret before the user `default` can have a password or be off, because the built-in secret is \
+         public: {SECRET_ADVICE}. In a rolling restart, add --previous-secret-file built-in"
+    )]
+    NeedsSecret,
 }
 
 /// A member's request to make some changes, in order. A member has one request in progress at a time.
@@ -146,6 +155,7 @@ impl CatalogChange {
             }
             CatalogChange::DeleteLibrary(name) => OVERHEAD_BYTES + name.len(),
             CatalogChange::Users(change) | CatalogChange::SourceUsers(_, change) => change.bytes(),
+            CatalogChange::Settings(change) => change.bytes(),
             CatalogChange::Role(change) => encode(change).len() + OVERHEAD_BYTES,
             CatalogChange::Schema(_, schema) => encode(schema).len() + OVERHEAD_BYTES,
             CatalogChange::OpenMap(opening) => encoding_bytes(&opening.definition.name, &opening.encoding),
@@ -171,10 +181,11 @@ impl CatalogChange {
                 | CatalogChange::Schema(..)
                 | CatalogChange::OpenMap(_)
                 | CatalogChange::Encodings(..)
+                | CatalogChange::Settings(_)
         )
     }
 
-    /// Whether the change adds entries.
+    /// Whether the change adds entries. The shared settings do not count, because they are small, and a starting node needs them.
     pub fn adds(&self) -> bool {
         match self {
             CatalogChange::LoadScript(_) | CatalogChange::ShareScript { .. } | CatalogChange::OpenMap(_) => {
@@ -189,7 +200,8 @@ impl CatalogChange {
             CatalogChange::FlushScripts
             | CatalogChange::DeleteLibrary(_)
             | CatalogChange::Role(_)
-            | CatalogChange::Schema(..) => false,
+            | CatalogChange::Schema(..)
+            | CatalogChange::Settings(_) => false,
         }
     }
 }
@@ -203,6 +215,12 @@ impl CatalogRequest {
         self.changes.iter().map(CatalogChange::bytes).sum()
     }
 
+    /// The lowest level at which the request may be sent.
+    pub fn since(&self) -> Level {
+        let has_settings: bool = self.changes.iter().any(|it| matches!(it, CatalogChange::Settings(_)));
+        if has_settings { Level::SHARED_SETTINGS } else { Level::OLDEST }
+    }
+
     /// Whether the request keeps the limits that every correct member keeps.
     pub fn is_valid(&self) -> bool {
         let fits = |change: &CatalogChange| match change {
@@ -211,6 +229,7 @@ impl CatalogRequest {
             }
             CatalogChange::Users(UserChange::Set(_, rules))
             | CatalogChange::SourceUsers(_, UserChange::Set(_, rules)) => rules.len() <= RULES_MAX,
+            CatalogChange::Settings(change) => change.is_valid(),
             _ => true,
         };
         self.bytes() <= Self::BYTES_MAX
@@ -235,11 +254,7 @@ impl Table {
         Arc::make_mut(&mut self.catalog.0).header.version = self.version.next();
         let mut refusal = None;
         for change in &request.changes {
-            let outcome: Result<(), Refusal> = match self.catalog.satisfied_since(change) {
-                Ok(None) => self.apply_to_catalog(change),
-                satisfied => satisfied.map(drop),
-            };
-            refusal = outcome.err().or(refusal);
+            refusal = self.apply_to_catalog(by, change).err().or(refusal);
         }
         let receipts = &mut Arc::make_mut(&mut self.catalog.0).header.receipts;
         receipts.retain(|node, _| self.members.contains_key(node));
@@ -247,8 +262,31 @@ impl Table {
         true
     }
 
-    /// Makes a change that the catalog accepts, unless the rest of the table refuses it.
-    fn apply_to_catalog(&mut self, change: &CatalogChange) -> Result<(), Refusal> {
+    /// Validates a change that the member `by` requests. If the change would have no effect, returns a table version since which
+    /// that has been so.
+    ///
+    /// # Errors
+    /// If the catalog would refuse the change.
+    pub fn satisfied_since(
+        &self,
+        by: NodeId,
+        change: &CatalogChange,
+    ) -> Result<Option<TableVersion>, Refusal> {
+        match Outcome::of(self, by, change)? {
+            Some(outcome) => Ok(outcome.is_reached_by(self).then_some(self.catalog.version())),
+            None => self.catalog.satisfied_since(change),
+        }
+    }
+
+    /// Makes a change, unless it is refused.
+    fn apply_to_catalog(&mut self, by: NodeId, change: &CatalogChange) -> Result<(), Refusal> {
+        if let Some(outcome) = Outcome::of(self, by, change)? {
+            outcome.apply_to(self);
+            return Ok(());
+        }
+        if self.catalog.satisfied_since(change)?.is_some() {
+            return Ok(());
+        }
         if let CatalogChange::OpenMap(opening) = change {
             self.define_opened_map(opening)?;
         }
@@ -273,11 +311,8 @@ impl Table {
 }
 
 impl Catalog {
-    /// Validates a change. If the change would have no effect, returns a table version since which that has been so.
-    ///
-    /// # Errors
-    /// If this catalog would refuse the change.
-    pub fn satisfied_since(&self, change: &CatalogChange) -> Result<Option<TableVersion>, Refusal> {
+    /// [`Table::satisfied_since`] for a change that needs only the catalog.
+    fn satisfied_since(&self, change: &CatalogChange) -> Result<Option<TableVersion>, Refusal> {
         self.check_role(change)?;
         let state = &*self.0;
         let room_for_scripts = CATALOG_BYTES_MAX - state.permanent_bytes;
@@ -297,7 +332,7 @@ impl Catalog {
                     || self.script(&script.hash).is_some()
                     || state.loaded_bytes + script.bytes() > room_for_scripts
             }
-            CatalogChange::FlushScripts | CatalogChange::Schema(..) => false,
+            CatalogChange::FlushScripts | CatalogChange::Schema(..) | CatalogChange::Settings(_) => false,
             CatalogChange::OpenMap(opening) => self.check_opening(opening)?,
             CatalogChange::Encodings(_, all) => self.check_encodings(all)?,
             CatalogChange::Role(change) => ClusterRole::of(self) == change.new,
@@ -327,7 +362,7 @@ impl Catalog {
     }
 
     /// Whether the role of the cluster allows a change.
-    fn check_role(&self, change: &CatalogChange) -> Result<(), Refusal> {
+    pub(super) fn check_role(&self, change: &CatalogChange) -> Result<(), Refusal> {
         let require = |holds: bool, refusal: Refusal| if holds { Ok(()) } else { Err(refusal) };
         match (change, ClusterRole::of(self)) {
             (CatalogChange::Role(change @ RoleChange { new, .. }), role) => {
@@ -407,13 +442,17 @@ impl State {
                 definitions().for_each(|definition| self.remove(&definition.key()));
                 definitions().for_each(|definition| self.add(definition));
             }
-            CatalogChange::Users(change) | CatalogChange::SourceUsers(_, change) => self.change_users(change),
+            CatalogChange::Users(change) | CatalogChange::SourceUsers(_, change) => {
+                if let Ok(effect) = self.effect_of(change) {
+                    self.apply_effect(effect)
+                }
+            }
             CatalogChange::OpenMap(opening) => {
                 self.record_encoding(&opening.definition.name, &opening.encoding)
             }
             CatalogChange::Encodings(_, all) => self.replace_encodings(all),
             // These changes need the rest of the table.
-            CatalogChange::Role(_) | CatalogChange::Schema(..) => {}
+            CatalogChange::Role(_) | CatalogChange::Schema(..) | CatalogChange::Settings(_) => {}
             CatalogChange::DeleteLibrary(name) => self.remove(&Key::Library(name.as_slice().into())),
             CatalogChange::Configure(settings) => {
                 settings.keys().for_each(|name| self.remove(&Key::Setting(name.clone())));

@@ -2,7 +2,7 @@
 //!
 //! A node with an ACL file seeds the cluster with the file's users at every start. That must not undo later changes,
 //! such as the deletion of a user. The catalog therefore remembers a digest of each line that has been in an ACL file,
-//! and seeding applies only the lines that are new.
+//! and seeding applies only the lines that are new. [`shared`](super::shared) decides when a file applies whole.
 
 use super::{Catalog, Definition, Key, OVERHEAD_BYTES, PERMANENT_BYTES_MAX, Refusal, State};
 use crate::acl::{Rule, User};
@@ -90,7 +90,7 @@ pub(super) fn user_bytes(user: &User) -> usize {
 #[derive(Default)]
 pub(super) struct Effect {
     /// The changed users by name. A deleted user is `None`.
-    users: BTreeMap<String, Option<Arc<User>>>,
+    pub users: BTreeMap<String, Option<Arc<User>>>,
     /// The new list of remembered lines, if the list changes.
     lines: Option<Vec<LineDigest>>,
 }
@@ -191,22 +191,25 @@ impl State {
             UserChange::Saved(users) => effect.lines = self.lines_with(users),
         }
         effect.users.retain(|name, user| user.as_ref() != current(name));
-        let freed: usize =
-            effect.users.keys().filter_map(|name| current(name)).map(|user| user_bytes(user)).sum();
-        let needed: usize = effect.users.values().flatten().map(|user| user_bytes(user)).sum();
-        let added_lines = effect
-            .lines
-            .as_ref()
-            .map_or(0, |lines| OVERHEAD_BYTES + lines.len().saturating_sub(self.lines().len()) * LINE_BYTES);
-        match self.permanent_bytes - freed + needed + added_lines <= PERMANENT_BYTES_MAX {
+        match self.permanent_bytes_after(&effect) <= PERMANENT_BYTES_MAX {
             true => Ok(effect),
             false => Err(Refusal::NoRoomForUsers),
         }
     }
 
-    /// Makes a change, unless it is refused.
-    pub(super) fn change_users(&mut self, change: &UserChange) {
-        let Ok(Effect { users, lines }) = self.effect_of(change) else { return };
+    /// An upper bound on the size of the permanent entries after an effect.
+    pub(super) fn permanent_bytes_after(&self, effect: &Effect) -> usize {
+        let freed: usize =
+            effect.users.keys().filter_map(|name| self.user(name)).map(|it| user_bytes(it.1)).sum();
+        let needed: usize = effect.users.values().flatten().map(|user| user_bytes(user)).sum();
+        let added_lines = effect
+            .lines
+            .as_ref()
+            .map_or(0, |lines| OVERHEAD_BYTES + lines.len().saturating_sub(self.lines().len()) * LINE_BYTES);
+        self.permanent_bytes - freed + needed + added_lines
+    }
+
+    pub(super) fn apply_effect(&mut self, Effect { users, lines }: Effect) {
         let ids: Vec<Option<UserId>> = users.keys().map(|name| self.user(name).map(|(id, _)| id)).collect();
         users.keys().for_each(|name| self.remove(&Key::User(name.clone())));
         for (user, id) in users.into_values().zip(ids) {

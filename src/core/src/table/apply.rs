@@ -148,10 +148,6 @@ impl Table {
             TableChange::Catalog(by, request) => self.change_catalog(*by, request),
             TableChange::SetReserve(basis) => std::mem::replace(&mut self.reserve, *basis) != *basis,
             TableChange::Quarantine(member) => self.set_quarantine(*member),
-            TableChange::SetSurvival(rule) => {
-                self.level >= Level::CHANGEABLE_SURVIVAL
-                    && std::mem::replace(&mut self.settings.survival, *rule) != *rule
-            }
             TableChange::AcknowledgeLoss(partition) => self.losses.acknowledge(*partition),
             TableChange::NoteVoters(voters) => self.note_voters(voters),
             TableChange::Resume { partition, epoch, isr, last, absent } => {

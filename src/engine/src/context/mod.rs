@@ -25,6 +25,7 @@ mod scripts;
 mod snapshot_pace;
 mod state;
 mod unanswered;
+mod upgrade_step;
 mod uses;
 mod waiter;
 
@@ -46,4 +47,5 @@ pub use scripts::Scripts;
 pub use snapshot_pace::SnapshotPace;
 pub use state::{LaneState, SharedKey};
 pub(crate) use unanswered::UnansweredKeys;
+pub use upgrade_step::UpgradeStep;
 pub(crate) use waiter::{Release, ReleaseCondition, Waiter, move_reply};

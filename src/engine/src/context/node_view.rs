@@ -1,6 +1,7 @@
 //! The node-wide state that each lane (group of partitions) needs: time, configuration, the partition table, and memory
 //! and disk pressure.
 
+use super::UpgradeStep;
 use crate::config::EngineConfig;
 use crate::controller::{MemoryBounds, Reserve, Share};
 use crate::message::Interest;
@@ -73,6 +74,8 @@ pub struct NodeView {
     pub renewed_us: u64,
     /// See [`Admin::set_refused`](crate::interface::Admin::set_refused).
     pub(crate) is_refused: bool,
+    /// The upgrade step for lack of which this node holds the level.
+    pub(crate) missing_step: Option<UpgradeStep>,
     /// Whether this member of a pair cannot continue without the other member or an operator. It has no majority meanwhile.
     pub(crate) awaits_voter: bool,
     /// The keys of the writes that the clients of this node may have given up.
@@ -132,6 +135,7 @@ impl NodeView {
             reported: Interest::default(),
             renewed_us: 0,
             is_refused: false,
+            missing_step: None,
             awaits_voter: false,
             unanswered_keys: super::UnansweredKeys::None,
             pause: Pause::default(),

@@ -3,7 +3,7 @@
 use ringdove_core::catalog::CatalogRequest;
 use ringdove_core::ids::{Epoch, Level, NodeId, PartitionId, Sequence, TableVersion};
 use ringdove_core::notifications::Classes;
-use ringdove_core::table::{CopyCounts, MapChange, MapDefinition, Survival, Swap};
+use ringdove_core::table::{CopyCounts, MapChange, MapDefinition, Swap};
 use serde::{Deserialize, Serialize};
 
 /// A member's report to the controller. The sender repeats it until the partition table shows the result.
@@ -104,15 +104,13 @@ pub enum Report {
     Stay,
     /// The partitions that lack a replica, and of which the sender's data directory has an outdated one.
     OldReplicas(Vec<PartitionId>),
-    /// An operator changes the rule for failures. From level 8 on.
-    SetSurvival(Survival),
 }
 
 impl Report {
     /// The lowest cluster level at which this report may be sent.
     pub fn since(&self) -> Level {
         match self {
-            Report::SetSurvival(_) => Level::CHANGEABLE_SURVIVAL,
+            Report::Catalog(request) => request.since(),
             _ => Level::OLDEST,
         }
     }

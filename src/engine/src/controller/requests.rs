@@ -12,7 +12,7 @@ use ringdove_core::notifications::Classes;
 use ringdove_core::small_map::SmallMap;
 use ringdove_core::table::{
     Assignment, CopyCounts, MapChange, MapDefaults, MapDefinition, Member, MemberStatus, NAME_BYTES_MAX,
-    Survival, Table, TableChange,
+    Table, TableChange,
 };
 use ringdove_core::time::Now;
 use std::collections::{BTreeMap, BTreeSet};
@@ -41,7 +41,6 @@ pub(super) struct Requests {
     map_changes: Vec<MapChange>,
     replicas: Option<CopyCounts>,
     notifications: Option<Classes>,
-    survival: Option<Survival>,
 }
 
 /// How soon a report needs a decision.
@@ -138,10 +137,6 @@ impl Requests {
             }
             Report::Notify(classes) => {
                 self.notifications = Some(classes);
-                Urgency::Soon
-            }
-            Report::SetSurvival(rule) => {
-                self.survival = Some(rule);
                 Urgency::Soon
             }
             Report::Completed { .. }
@@ -287,9 +282,6 @@ impl Requests {
         }
         if let Some(classes) = self.notifications.take() {
             draft.push(TableChange::Notify(classes));
-        }
-        if let Some(rule) = self.survival.take() {
-            draft.push(TableChange::SetSurvival(rule));
         }
     }
 }

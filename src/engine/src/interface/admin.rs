@@ -7,16 +7,19 @@ use crate::message::Message;
 use crate::node::{Node, SwapError};
 use ringdove_commands::op::Submitted;
 use ringdove_core::acl::User;
+use ringdove_core::catalog::CatalogChange;
+use ringdove_core::catalog::shared::{ACL_FILE, FileDigest, SettingsChange, Value, Values};
 use ringdove_core::forget::{ForgetError, Forgetting};
-use ringdove_core::ids::NodeId;
+use ringdove_core::ids::{Level, NodeId};
 use ringdove_core::loss::{AcceptLossError, Loss};
 use ringdove_core::notifications::Classes;
 use ringdove_core::outcome::RequestId;
 use ringdove_core::resize::Resize;
 use ringdove_core::resp::{Proto, ReplyWriter};
 use ringdove_core::role::ClusterRole;
-use ringdove_core::table::{CopyCounts, MapChange, MapDefaults, MapDefinition, Survival};
+use ringdove_core::table::{CopyCounts, MapChange, MapDefaults, MapDefinition};
 use ringdove_core::time::Now;
+use ringdove_session::OwnSettings;
 use std::sync::Arc;
 
 /// Changes the settings of a node or its cluster. [`Engine::admin`] returns it. The engine does the follow-up work of
@@ -58,7 +61,8 @@ impl Admin<'_> {
 
     /// Sets whether this node prevents the cluster from moving to a higher protocol level.
     pub fn hold_level(&mut self, holds: bool) {
-        self.engine.node.cx.hold_level(holds);
+        self.engine.node.cx.view.edit().config.holds_level = holds;
+        self.engine.node.cx.announce_build();
     }
 
     /// Requests the definition of a named map, if the partition table [accepts](ringdove_core::table::Table::accepts_map)
@@ -81,11 +85,23 @@ impl Admin<'_> {
         self.engine.node.requests.set_notifications(&mut self.engine.node.cx, classes, can_commit)
     }
 
-    /// Requests another rule for failures. Returns false if some member doesn't support this yet, or if there is currently no
-    /// Raft leader.
-    pub fn set_survival(&mut self, rule: Survival) -> bool {
-        let can_commit = self.engine.node.can_commit();
-        self.engine.node.requests.set_survival(&mut self.engine.node.cx, rule, can_commit)
+    /// Requests a change of [shared](ringdove_core::catalog::shared) settings, for which no client waits. Returns false if the level
+    /// is too low, or if there is currently no Raft leader.
+    pub fn share(&mut self, values: Values) -> bool {
+        let can: bool = self.engine.table().level >= Level::SHARED_SETTINGS && self.engine.node.can_commit();
+        let Node { cx, catalog, .. } = &mut self.engine.node;
+        if can {
+            catalog.propose(&cx.view, CatalogChange::Settings(SettingsChange::Set(values)));
+        }
+        can
+    }
+
+    /// Changes this node's own settings. The node declares its flags and files to each cluster that it enters.
+    pub fn edit_settings(&mut self, edit: &dyn Fn(&mut OwnSettings)) {
+        let Node { cx, catalog, .. } = &mut self.engine.node;
+        edit(&mut catalog.declaring.own);
+        catalog.settings_changed(cx);
+        self.configure(|_| ());
     }
 
     /// Whether the changes that this node has requested are in the partition tables of all linked members. Sends a
@@ -236,6 +252,10 @@ impl Admin<'_> {
     /// Sets the users of this node's ACL file, ordered by name. The node applies them to each cluster that it enters, and
     /// does not [know its users](super::EngineView::users_state) before that.
     pub fn set_acl_file(&mut self, users: Vec<Arc<User>>) {
+        let file = Value::AclFile(Some(FileDigest::of(&users)));
         self.engine.node.catalog.set_acl_file(&self.engine.node.cx.view.table, users);
+        if !self.engine.node.catalog.declaring.own.flags().is_empty() {
+            self.edit_settings(&|own| own.set_flag(ACL_FILE, file.clone(), true));
+        }
     }
 }

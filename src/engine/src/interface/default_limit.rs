@@ -14,6 +14,7 @@ use crate::journal::Item;
 use crate::journal::item::LimitNote;
 use crate::message::DatabaseLoad;
 use crate::node::Context;
+use ringdove_core::catalog::shared::MEMORY_LIMIT;
 use ringdove_core::database::DATABASES;
 use ringdove_core::ids::Level;
 use ringdove_store::ARENA_BYTES_MAX;
@@ -57,8 +58,8 @@ impl DefaultLimit {
     /// The limit that the cluster stores for its nodes, until the driver has applied it. The driver only does so after the first
     /// eviction could have run. From then on, a default limit is an operator's choice.
     fn stored(&self, view: &NodeView) -> Option<u64> {
-        let mut parameters = view.table.catalog.parameters().filter(|_| !self.was_configured);
-        parameters.find(|(name, _)| *name == "maxmemory")?.1.parse().ok()
+        let mut parameters = view.table.catalog.stored_parameters().filter(|_| !self.was_configured);
+        parameters.find(|(name, _)| *name == MEMORY_LIMIT)?.1.parse().ok()
     }
 
     /// The usage up to which the node evicts nothing. It exceeds the memory that writes may fill only if the machine was too small

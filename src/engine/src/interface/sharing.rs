@@ -45,6 +45,7 @@ pub struct Summary {
     table: Arc<Table>,
     config: EngineConfig,
     users_state: UsersState,
+    is_guarded: bool,
     is_monitored: bool,
     pause: Pause,
     no_touch: Arc<BTreeSet<ConnectionId>>,
@@ -88,6 +89,12 @@ impl Summary {
     /// See [`EngineView::users_state`](super::EngineView::users_state).
     pub fn users_state(&self) -> UsersState {
         self.users_state
+    }
+
+    /// See [`EngineView::is_guarded`](super::EngineView::is_guarded).
+    #[inline]
+    pub fn is_guarded(&self) -> bool {
+        self.is_guarded
     }
 
     /// The services that currently need to see each command.
@@ -166,6 +173,7 @@ impl Engine {
             table: view.table.clone(),
             config: view.config,
             users_state: self.view().users_state(),
+            is_guarded: self.node.is_guarded(),
             is_monitored: view.reported.commands,
             pause: view.pause,
             no_touch: self.no_touch.clone(),

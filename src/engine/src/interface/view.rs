@@ -9,6 +9,7 @@ use crate::membership::MembershipCounters;
 use crate::message::{Load, Rival, Shortage};
 use crate::node::bootstrap::Reason;
 use crate::node::{LevelObstacle, Node, UnreplicatedData, unreplicated};
+use crate::node::{UpgradeStep, other_users};
 use crate::partition::Partition;
 use crate::peers::Peers;
 use crate::stats::Stats;
@@ -24,7 +25,7 @@ use ringdove_core::quorum::Voters;
 use ringdove_core::script::RunningScript;
 use ringdove_core::table::{Assignment, ClusterSettings, Member, Table};
 use ringdove_core::time::Now;
-use ringdove_session::{MemoryPurposes, ScriptCache, UsersState};
+use ringdove_session::{MemoryPurposes, OwnSettings, ScriptCache, UsersState};
 use std::sync::Arc;
 
 /// Read-only access to an engine. [`Engine::view`](super::Engine::view) returns it.
@@ -315,17 +316,38 @@ impl<'a> EngineView<'a> {
         let (table, catalog) = (self.table(), &self.node.catalog);
         let are_imminent: bool = self.is_about_to_serve();
         // The commands that have waited must not find a cluster whose partitions have no primaries yet.
-        if table.incarnation.0 != 0 && !catalog.awaits_seeding(table) && (!are_imminent || table.has_begun())
+        if table.incarnation.0 != 0 && !catalog.awaits_cluster(table) && (!are_imminent || table.has_begun())
         {
             return UsersState::Known;
         }
         let stored = self.journal_state.replay.as_ref().and_then(|replay| replay.table.as_ref());
-        let has_users = stored.is_some_and(|table| table.catalog.users().next().is_some());
+        let has_users =
+            stored.is_some_and(|table| other_users(table, self.config().password).next().is_some());
         UsersState::Unknown {
             is_loading: self.is_loading(),
             are_expected: has_users || catalog.has_acl_file(),
             are_imminent,
         }
+    }
+
+    /// This node's own settings.
+    pub fn own_settings(&self) -> &'a OwnSettings {
+        &self.node.catalog.declaring.own
+    }
+
+    /// Whether the user `default` needs a password or is off, as far as this node knows. Holders of the built-in secret must then log in.
+    pub fn is_guarded(&self) -> bool {
+        self.node.is_guarded()
+    }
+
+    /// Whether this node refuses a link with `node`, which has only the built-in secret.
+    pub fn refuses_built_in_secret(&self, node: NodeId) -> bool {
+        self.node.refuses_built_in_secret(node)
+    }
+
+    /// The upgrade step for lack of which this node holds the level of its cluster.
+    pub fn missing_step(&self) -> Option<UpgradeStep> {
+        self.node.cx.view.missing_step.filter(|_| self.table().incarnation.0 != 0)
     }
 
     /// Whether the calls of QUIC clients and of an embedding program wait for the node's start. They only wait for a node that may
@@ -375,7 +397,7 @@ impl<'a> EngineView<'a> {
         self.node.requests.notifications(&self.node.cx.view)
     }
 
-    /// The numbers of this node's unfulfilled requests for keyspace notifications or a rule for failures. A request is
+    /// The numbers of this node's unfulfilled requests for keyspace notifications at level 7. A request is
     /// fulfilled once the partition table shows its value, or that of a later request.
     pub fn setting_requests(&self) -> std::ops::Range<u64> {
         self.node.requests.setting_requests()

@@ -11,18 +11,22 @@
 //! Programs load the same code again and again. If the node's catalog is current, an update that would have no effect or
 //! would be refused goes directly to the last stage, which has usually been reached already.
 
+mod declaring;
 mod propagation;
 mod seeding;
 mod waiters;
 
+use super::doors::missing_step;
 use super::quorum::{hears_leader, learns_of_changes};
-use super::{Context, WorkQueues};
+use super::{Context, UpgradeStep, WorkQueues};
 use crate::context::{Deadline, NodeView};
 use crate::controller::Report;
 use crate::peers::Peers;
+use declaring::Declaring;
 use propagation::Propagation;
 use ringdove_commands::op::{Failure, Submitted, append_error};
-use ringdove_core::acl::User;
+use ringdove_core::acl::{DEFAULT_USER, PasswordHash, User};
+use ringdove_core::catalog::shared::PROTECTED_MODE;
 use ringdove_core::catalog::{CatalogChange, CatalogRequest, Refusal};
 use ringdove_core::ids::{NodeId, TableVersion};
 use ringdove_core::outcome::{OpOutcome, RequestId, Unavailable};
@@ -72,6 +76,9 @@ pub(crate) struct CatalogClient {
     last_number: u64,
     /// The users of this node's ACL file, if it has one.
     seeding: Option<Seeding>,
+    pub(crate) declaring: Declaring,
+    /// Whether the node has logged how its ACL file compares with the users.
+    has_logged_users: bool,
     /// The role of a cluster whose writes are paused for a switch, and when the pause ends.
     switch: Option<(ClusterRole, u64)>,
     /// The host name that this node announces to Redis clients.
@@ -109,10 +116,17 @@ fn decide_locally(cx: &Context, change: &CatalogChange) -> Option<(TableVersion,
     // A client recovers from a script load that was wrongly skipped, but not from a skipped change of users or functions.
     let is_safe: bool = matches!(change, CatalogChange::LoadScript(_)) || hears_leader(cx);
     let is_current = is_safe && learns_of_changes(cx) && has_latest_table(cx);
-    match is_current.then(|| table.catalog.satisfied_since(change))? {
+    match is_current.then(|| table.satisfied_since(cx.view.me, change))? {
         Ok(version) => Some((version?, None)),
         Err(refusal) => Some((table.catalog.version(), Some(refusal))),
     }
+}
+
+/// The users of `table`, except for a user `default` that has nothing but `password`.
+pub(crate) fn other_users(table: &Table, password: Option<PasswordHash>) -> impl Iterator<Item = &Arc<User>> {
+    let mut plain: User = User::initial(DEFAULT_USER);
+    plain.set_password(password);
+    table.catalog.users().filter(move |user| ***user != plain)
 }
 
 /// The error reply for a change that the cluster cannot store.
@@ -142,16 +156,55 @@ impl CatalogClient {
         self.seeding.is_some()
     }
 
-    /// Whether the catalog of `table` has functions, or users other than those of this node's ACL file.
-    pub(crate) fn has_stored_entries(&self, table: &Table) -> bool {
+    /// Whether the catalog of `table` has functions, or users that this node's ACL file and `password` do not yield.
+    pub(crate) fn has_stored_entries(&self, table: &Table, password: Option<PasswordHash>) -> bool {
         let is_in_file =
             |user: &Arc<User>| self.seeding.as_ref().is_some_and(|seeding| seeding.defines(user));
-        table.catalog.libraries().next().is_some() || !table.catalog.users().all(is_in_file)
+        table.catalog.libraries().next().is_some() || !other_users(table, password).all(is_in_file)
     }
 
-    /// Whether this node has an ACL file that the cluster of `table` has not received yet.
-    pub(crate) fn awaits_seeding(&self, table: &Table) -> bool {
+    /// Whether the cluster of `table` has yet to receive this node's ACL file or its other settings.
+    pub(crate) fn awaits_cluster(&self, table: &Table) -> bool {
         self.seeding.as_ref().is_some_and(|seeding| !seeding.is_applied(table))
+            || self.declaring.is_awaited(table)
+    }
+
+    /// Whether the user `default` needs a password or is off in `table`, or may be so once the cluster has this node's ACL file.
+    pub(super) fn is_guarded(&self, cx: &Context, table: &Table) -> bool {
+        let in_file = self
+            .seeding
+            .as_ref()
+            .filter(|_| self.awaits_cluster(&cx.view.table))
+            .and_then(Seeding::default_user);
+        in_file.is_some_and(|user| user.is_guarded())
+            || table.default_user(cx.view.config.password).is_guarded()
+    }
+
+    /// Follows a change of the catalog, of the members or of this node's own settings.
+    pub(crate) fn settings_changed(&mut self, cx: &mut Context) {
+        self.declaring.review(cx);
+        let is_guarded: bool = self.is_guarded(cx, &cx.view.table);
+        let step: Option<UpgradeStep> =
+            missing_step(cx, is_guarded, self.declaring.own.is_chosen(PROTECTED_MODE));
+        if step != cx.view.missing_step {
+            cx.view.edit().missing_step = step;
+            cx.announce_build();
+        }
+        if let Some(seeding) = self.seeding.as_ref().filter(|_| !self.awaits_cluster(&cx.view.table))
+            && !std::mem::replace(&mut self.has_logged_users, true)
+        {
+            seeding.log_state(&cx.view.table, is_guarded);
+        }
+        self.declare(cx);
+    }
+
+    /// Queues this node's declaration if it is due. The new lines of the ACL file go first.
+    fn declare(&mut self, cx: &mut Context) {
+        if self.seeding.as_ref().is_none_or(|seeding| seeding.is_applied(&cx.view.table))
+            && let Some(change) = self.declaring.take_due(cx, self.seeding.as_ref().map(Seeding::users))
+        {
+            self.propose(&cx.view, change);
+        }
     }
 
     /// Finds the script of an EVALSHA. A script from the cache is queued for the catalog. Returns `None` if this node
@@ -288,10 +341,21 @@ impl CatalogClient {
 
     /// Handles the installation of `view.table`, which has replaced `before`.
     pub(crate) fn table_installed(&mut self, cx: &mut Context, before: &Table) {
-        let catalog = &cx.view.table.catalog;
+        self.follow_requests(cx, before);
+        let table: &Table = &cx.view.table;
         if let Some(seeding) = &mut self.seeding {
-            seeding.table_installed(&cx.view.table);
+            seeding.table_installed(table);
         }
+        let state = |it: &Table| (it.incarnation, it.level, it.has_begun(), it.catalog.version());
+        if state(before) != state(table) || before.members != table.members {
+            self.declaring.own.follow(&before.catalog, &table.catalog);
+            self.settings_changed(cx);
+        }
+    }
+
+    /// Moves the updates on that `view.table` concerns.
+    fn follow_requests(&mut self, cx: &mut Context, before: &Table) {
+        let catalog = &cx.view.table.catalog;
         self.switch = match ClusterRole::of(catalog) {
             role @ ClusterRole::Switching { pause_ms, .. } => {
                 let until_us: u64 = cx.view.now.mono_us.saturating_add(pause_ms.saturating_mul(1_000));
@@ -362,7 +426,8 @@ impl CatalogClient {
     fn host_name_plan(&self, view: &NodeView) -> Option<Result<CatalogChange, String>> {
         let member = view.table.members.get(&view.me).filter(|_| view.table.is_live(view.me))?;
         let change: CatalogChange = view.table.change_of_host_name(member, self.host_name.as_deref())?;
-        let refusal = || view.table.catalog.satisfied_since(&change).err().map(|refusal| refusal.to_string());
+        let refusal =
+            || view.table.satisfied_since(view.me, &change).err().map(|refusal| refusal.to_string());
         Some(obstacle_to(view, &change).or_else(refusal).map_or(Ok(change), Err))
     }
 
@@ -391,6 +456,7 @@ impl CatalogClient {
         {
             self.queued.push_back(self.waiters.add(&cx.view, None, CatalogUpdate::of(change)));
         }
+        self.declare(cx);
         self.end_overdue_switch(&cx.view);
         match self.host_name_plan(&cx.view) {
             Some(Ok(change)) => self.propose(&cx.view, change),

@@ -704,7 +704,11 @@ impl Node {
         self.joining.set_alone(&mut self.cx, seeds.alone);
         let own: SocketAddr = self.cx.process.member().quic;
         let step = self.joining.evaluate_seeds(&self.cx, &self.directories, own, seeds);
-        if let BootstrapStep::Form { needed } = step
+        let would_form: bool =
+            matches!(step, BootstrapStep::Form { needed: 2.. } | BootstrapStep::Wait(Reason::Turn(_)));
+        if would_form && self.lacks_secret_for(self.cx.first_level()) {
+            self.cx.queues.emit(Output::SecretNeeded);
+        } else if let BootstrapStep::Form { needed } = step
             && !self.departure.is_requested()
             && !self.older_peer.exists()
             // Wait for the peers' clock readings, because a new cluster starts with the time of the majority.
@@ -739,10 +743,12 @@ impl Node {
 
     /// Asks to join, if a linked node is in a cluster.
     pub(crate) fn tick_joining(&mut self) {
-        let Node { cx, joining, contact, directories, recovery, .. } = self;
-        if cx.view.table.incarnation.0 != 0 || self.departure.is_requested() || !recovery.may_join() {
+        if self.cx.view.table.incarnation.0 != 0 || self.departure.is_requested() || !self.recovery.may_join()
+        {
             return;
         }
+        let lacks_secret: bool = self.lacks_secret_for(Level::CLOSED_DOORS);
+        let Node { cx, joining, contact, directories, recovery, .. } = self;
         let Some(cluster) = joining.next_join_request(cx, contact, directories, recovery) else {
             return;
         };
@@ -756,6 +762,9 @@ impl Node {
         let is_wary: bool = joining.avoids_early_levels(&cx.view) && !recovery.is_returning() && !is_older;
         if let Some(level) = level.filter(|&level| is_wary && level < Level::DEFAULT_DIRECTORIES) {
             return cx.queues.emit(Output::UnwantedDirectory(level));
+        }
+        if lacks_secret && level.is_some_and(|level| level >= Level::CLOSED_DOORS) {
+            return cx.queues.emit(Output::SecretNeeded);
         }
         let may_ask: bool = !is_older && level.is_some();
         for node in cx.process.choose_relays(members) {

@@ -64,6 +64,8 @@ pub enum Output {
     /// This node has a default data directory, and would have to join a cluster at this level, which predates such
     /// directories. The node has not asked to join. This process must remove the directory, and exit.
     UnwantedDirectory(Level),
+    /// This node has a password or users but only the built-in secret, and would be one of several members. This process must exit.
+    SecretNeeded,
     /// The node at this address belongs to a cluster that is too old for this build. This process must exit.
     OlderCluster(SocketAddr),
     /// The other members have removed this node while it was unreachable. Its id is never used again: only a new

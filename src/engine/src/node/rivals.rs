@@ -290,7 +290,9 @@ impl Node {
         // Named maps count as data, except in a new lone cluster: a program that embeds a node opens its maps at once, and its handles
         // open them again in the next cluster.
         let has_maps: bool = !table.maps.is_empty() && !self.joining.may_be_sought(&self.cx.view);
-        let is_blank = !has_records && !has_maps && !self.catalog.has_stored_entries(table);
+        let is_blank = !has_records
+            && !has_maps
+            && !self.catalog.has_stored_entries(table, self.cx.view.config.password);
         (is_blank || mutation.is(Mutant::GiveWayWithData))
             && !mutation.is(Mutant::KeepEmptyCluster)
             && (self.joining.has_seeds() || self.joining.may_be_sought(&self.cx.view))

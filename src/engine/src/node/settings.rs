@@ -1,13 +1,13 @@
-//! Requests changes of cluster-wide settings from the controller: named maps, replica counts, database swaps,
-//! keyspace notifications and the rule for failures.
+//! Requests changes of cluster-wide settings from the controller: named maps, replica counts, database swaps, and the
+//! keyspace notifications of level 7.
 
 use super::{Context, WorkQueues};
 use crate::context::NodeView;
 use crate::controller::Report;
-use ringdove_core::ids::{Level, NodeId};
+use ringdove_core::ids::NodeId;
 use ringdove_core::notifications::Classes;
 use ringdove_core::table::{
-    ClusterSettings, CopyCounts, MAP_COUNT_MAX, MapChange, MapDefaults, MapDefinition, Survival, Swap, Table,
+    ClusterSettings, CopyCounts, MAP_COUNT_MAX, MapChange, MapDefaults, MapDefinition, Swap, Table,
 };
 use std::ops::Range;
 
@@ -41,9 +41,7 @@ pub(crate) struct ControllerRequests {
     swaps: u64,
     /// The requested classes of keyspace notifications. Kept until the partition table shows them.
     pending_notifications: Option<Classes>,
-    /// The requested rule for failures. Kept until the partition table shows it.
-    pending_survival: Option<Survival>,
-    /// The numbers of the requests for those two settings since the last one that was fulfilled.
+    /// The numbers of the requests for those classes since the last one that was fulfilled.
     setting_requests: Range<u64>,
     /// When the requests were last repeated.
     last_report_us: u64,
@@ -94,8 +92,7 @@ impl ControllerRequests {
     pub(crate) fn settings(&self, view: &NodeView) -> ClusterSettings {
         let settings = view.table.settings;
         let CopyCounts { replicas, min_copies } = self.pending_replicas.unwrap_or(settings.copies());
-        let survival: Survival = self.pending_survival.unwrap_or(settings.survival);
-        ClusterSettings { replicas, min_copies, survival, ..settings }
+        ClusterSettings { replicas, min_copies, ..settings }
     }
 
     /// Requests new replica counts. Returns false unless `can_commit`.
@@ -140,7 +137,7 @@ impl ControllerRequests {
         });
         let outdated: Vec<NodeId> = outdated.map(|(node, _)| node).collect();
         outdated.iter().for_each(|&node| cx.peers.send_heartbeat_now(node));
-        outdated.is_empty() && !self.awaits_settings()
+        outdated.is_empty() && self.pending_notifications.is_none()
     }
 
     /// The classes of keyspace notifications: this node's pending request, or else the table's setting.
@@ -153,28 +150,10 @@ impl ControllerRequests {
         self.setting_requests.clone()
     }
 
-    fn awaits_settings(&self) -> bool {
-        self.pending_notifications.is_some() || self.pending_survival.is_some()
-    }
-
     fn fulfil_settings(&mut self, table: &Table) {
-        let was_waiting: bool = self.awaits_settings();
-        self.pending_notifications.take_if(|wanted| *wanted == table.notifications);
-        self.pending_survival.take_if(|wanted| *wanted == table.settings.survival);
-        if was_waiting && !self.awaits_settings() {
+        if self.pending_notifications.take_if(|wanted| *wanted == table.notifications).is_some() {
             self.setting_requests.start = self.setting_requests.end;
         }
-    }
-
-    /// Requests another rule for failures. Returns false if the level is too low, or unless `can_commit`.
-    pub(crate) fn set_survival(&mut self, cx: &mut Context, rule: Survival, can_commit: bool) -> bool {
-        let can = cx.view.table.level >= Level::CHANGEABLE_SURVIVAL && can_commit;
-        if can {
-            self.pending_survival = Some(rule);
-            self.setting_requests.end += 1;
-            cx.queues.report(Report::SetSurvival(rule));
-        }
-        can
     }
 
     /// Requests new classes of keyspace notifications. Returns false unless `can_commit`.
@@ -208,10 +187,6 @@ impl ControllerRequests {
         self.pending_notifications = self.pending_notifications.filter(|_| cx.view.sees_majority());
         if let Some(classes) = self.pending_notifications {
             cx.queues.report(Report::Notify(classes));
-        }
-        self.pending_survival = self.pending_survival.filter(|_| cx.view.sees_majority());
-        if let Some(rule) = self.pending_survival {
-            cx.queues.report(Report::SetSurvival(rule));
         }
         self.fulfil_settings(table);
         if let Some(swap) = self.pending_swap {

@@ -296,7 +296,9 @@ impl Node {
             self.addresses.forget(&mut self.cx.queues, node);
             self.ops.abort_forwarded_to(&mut self.cx, node);
         }
-        if before.incarnation.0 == 0 && table.catalog.users().next().is_some() {
+        if before.incarnation.0 == 0
+            && super::other_users(&table, self.cx.view.config.password).next().is_some()
+        {
             // The clients were never checked against the users of the cluster that this node has just entered.
             self.refuse_pending_requests();
         }

@@ -17,7 +17,7 @@ const VERSION: &str = env!("CARGO_PKG_VERSION");
 pub enum LevelObstacle {
     /// This member's build doesn't support the next level.
     Build(NodeId),
-    /// This member was told to hold the current level (`--hold-level`).
+    /// This member was told to hold the current level (`--hold-level`), or lacks an [upgrade step](super::UpgradeStep).
     Held(NodeId),
     /// This member has not reported yet which levels it supports: it is down, or not linked.
     Silent(NodeId),
@@ -25,14 +25,13 @@ pub enum LevelObstacle {
 
 /// Tells `node` this program's version, and whether the local node prevents the level from being raised.
 pub(crate) fn send_build(cx: &mut Context, node: NodeId) {
-    let holds_level = cx.view.config.holds_level;
+    let holds_level: bool = cx.view.config.holds_level || cx.view.missing_step.is_some();
     cx.peers.send_control(node, &Message::Build { version: VERSION, holds_level });
 }
 
 impl Context {
-    /// Sets whether this node keeps the cluster at its level.
-    pub(crate) fn hold_level(&mut self, holds: bool) {
-        self.view.edit().config.holds_level = holds;
+    /// Tells the linked nodes whether this node keeps the cluster at its level.
+    pub(crate) fn announce_build(&mut self) {
         for node in self.peers.linked_nodes() {
             send_build(self, node);
         }
@@ -45,7 +44,7 @@ impl Context {
         if next > self.view.config.peers.level_max {
             return None;
         }
-        if self.view.config.holds_level {
+        if self.view.config.holds_level || self.view.missing_step.is_some() {
             return Some(LevelObstacle::Held(self.view.me));
         }
         if self.view.config.mutation.is(Mutant::RaiseUnasked) {

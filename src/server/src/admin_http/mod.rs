@@ -21,7 +21,7 @@ pub use findings::{FindingView, Severity};
 pub use links::{FaultyLinkView, LinkState, QuarantineView};
 pub use memory::MemoryView;
 pub use metrics::{Family, Kind, Metrics, describe};
-pub use setup::{RefusedJoinerView, SetupView};
+pub use setup::{DisagreementView, RefusedJoinerView, SetupView, UpgradeStepView};
 pub use status::{
     AsideView, ClusterStatus, CopyingStatus, CriticalZoneView, CrossSlotScriptView, DataDirectoryView,
     DatabaseView, ExceededLimitView, Health, History, HistorySample, HotPartitionView, LocksView,

@@ -1,6 +1,7 @@
 //! The set-up of a node in `/v1/cluster`.
 
 use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
 
 /// The credentials, the addresses and the surroundings of the answering node.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -9,7 +10,12 @@ pub struct SetupView {
     pub members_with_password: Vec<String>,
     /// The names of the live members at which a Redis client needs no password.
     pub members_without_password: Vec<String>,
-    /// Whether the node restricts its Redis clients, while its QUIC port admits the built-in secret.
+    /// The shared settings on which the members' flags and files disagree.
+    #[serde(default)]
+    pub disagreements: Vec<DisagreementView>,
+    /// The upgrade step for lack of which the node holds the level.
+    pub missing_step: Option<UpgradeStepView>,
+    /// Whether the node restricts the Redis clients that have no password, while its QUIC port admits the built-in secret.
     pub is_quic_open: bool,
     /// Whether the node has `--previous-secret-file`.
     pub accepts_previous_secret: bool,
@@ -25,6 +31,24 @@ pub struct SetupView {
     pub memory_limit_bytes: u64,
     /// The default of `--max-memory` on this machine in bytes, if the node has raised its limit above that default in an upgrade.
     pub exceeded_default_bytes: Option<u64>,
+}
+
+/// A setting on which the members' flags and files disagree.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct DisagreementView {
+    /// The name of the parameter, `requirepass` for the password file, or `aclfile`.
+    pub setting: String,
+    /// The names of the members, by their values. Different files are only numbered.
+    pub members: BTreeMap<String, Vec<String>>,
+}
+
+/// A step that an operator must take before the level can rise.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct UpgradeStepView {
+    /// What is the case at the node.
+    pub problem: String,
+    /// What to do.
+    pub remedy: String,
 }
 
 /// A joining node that advertises the address of another node.

@@ -1,6 +1,7 @@
 //! How each setting can be changed in a running cluster. The table in the documentation is checked against this module.
 
-use ringdove_session::{EVENTS, SLOW_LEN_MAX, SLOWER_THAN, STREAM_BLOCK_LEN, SURVIVAL};
+use ringdove_core::catalog::shared::{EVENTS, EVICTION, MEMORY_LIMIT, PROTECTED_MODE, SURVIVAL};
+use ringdove_session::{HOLD_LEVEL, SLOW_LEN_MAX, SLOWER_THAN, STREAM_BLOCK_LEN};
 
 /// How a setting is changed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -38,21 +39,22 @@ pub fn change_of(key: &str) -> Change {
         "min_copies" => Change::AtCluster("min-copies"),
         "notify_keyspace_events" => Change::AtCluster(EVENTS),
         "stream_node_max_entries" => Change::AtCluster(STREAM_BLOCK_LEN),
-        "slowlog_log_slower_than" => Change::AtNode(SLOWER_THAN),
-        "slowlog_max_len" => Change::AtNode(SLOW_LEN_MAX),
+        "slowlog_log_slower_than" => Change::AtCluster(SLOWER_THAN),
+        "slowlog_max_len" => Change::AtCluster(SLOW_LEN_MAX),
         "certs" | "resp_tls_cert" | "resp_tls_key" | "resp_tls_ca_cert" => Change::File,
-        // `CONFIG SET requirepass` changes the password on one node only, until the file is read again.
+        // No setting has the name `requirepass`, because a password belongs in a file.
         "require_pass_file" => Change::File,
-        "max_memory" => Change::AtNode("maxmemory"),
-        "eviction" => Change::AtNode("maxmemory-policy"),
-        "announce_mode" => Change::AtNode("announce-mode"),
-        "idle_timeout" => Change::AtNode("timeout"),
-        "tcp_keepalive" => Change::AtNode("tcp-keepalive"),
-        "sentinel_name" => Change::AtNode("sentinel-name"),
-        "resp_redirect" => Change::AtNode("ringdove-redirect"),
-        "local_keyspace" => Change::AtNode("local-keyspace"),
-        "split_transactions" => Change::AtNode("split-transactions"),
-        "hold_level" => Change::AtNode("hold-level"),
+        "max_memory" => Change::AtNode(MEMORY_LIMIT),
+        "eviction" => Change::AtCluster(EVICTION),
+        "protected_mode" => Change::AtCluster(PROTECTED_MODE),
+        "announce_mode" => Change::AtCluster("announce-mode"),
+        "idle_timeout" => Change::AtCluster("timeout"),
+        "tcp_keepalive" => Change::AtCluster("tcp-keepalive"),
+        "sentinel_name" => Change::AtCluster("sentinel-name"),
+        "resp_redirect" => Change::AtCluster("ringdove-redirect"),
+        "local_keyspace" => Change::AtCluster("local-keyspace"),
+        "split_transactions" => Change::AtCluster("split-transactions"),
+        "hold_level" => Change::AtNode(HOLD_LEVEL),
         _ => Change::Restart,
     }
 }

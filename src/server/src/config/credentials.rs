@@ -76,6 +76,11 @@ impl Credentials {
         }
     }
 
+    /// Whether these credentials include any that are not public.
+    pub(crate) fn have_secret(&self) -> bool {
+        !self.is_development() || matches!(self, Credentials::Secret(secret) if !secret.is_built_in())
+    }
+
     /// Refuses a secret for a node if a template seems to have added a comment to it. A previous secret may have one.
     pub(super) fn check(&self) -> Result<(), Conflict> {
         match self {

@@ -171,7 +171,9 @@ pub struct NodeConfig {
     pub given_keys: Vec<&'static str>,
     /// The credentials that authenticate peers and QUIC clients.
     pub credentials: Credentials,
-    /// The password of the RESP port.
+    /// Whether Redis clients from other addresses than loopback are refused while the user `default` needs no password. The default is true.
+    pub protected_mode: bool,
+    /// The password of the user `default`.
     pub require_pass: Option<Password>,
     /// The users with which the node seeds its cluster.
     pub acl_file: Option<AclFile>,
@@ -305,6 +307,7 @@ impl Default for NodeConfig {
             subscriber_bytes_max: SUBSCRIBER_BYTES_DEFAULT as u64,
             given_keys: Vec::new(),
             credentials: Credentials::Development,
+            protected_mode: true,
             require_pass: None,
             acl_file: None,
             resp_tls: RespTls::Off,
@@ -403,6 +406,11 @@ impl NodeConfig {
         [self.opens_resp.then_some(self.resp), self.opens_admin.then_some(self.admin)]
     }
 
+    /// Whether other machines can reach the RESP listener.
+    pub(crate) fn is_resp_exposed(&self) -> bool {
+        self.opens_resp && is_exposed(&self.resp)
+    }
+
     /// The failure timeout of a valid configuration.
     pub(crate) fn timeout(&self) -> FailureTimeout {
         self.checked_timeout().unwrap_or_default()
@@ -464,6 +472,7 @@ impl NodeConfig {
         Ok(NodeConfig {
             credentials: credentials(&given, sources.secret.clone())?,
             require_pass: given.require_pass_file.as_deref().map(password).transpose()?,
+            protected_mode: given.protected_mode.is_none_or(|on| on.0),
             acl_file: (given.acl_file.as_deref().map(AclFile::read).transpose())
                 .map_err(|reason| Conflict { key: "acl_file", reason })?,
             resp_tls: RespTls::of(&given)?,
@@ -792,7 +801,9 @@ fn credentials(given: &Settings, secret: Option<String>) -> Result<Credentials, 
         },
     )?;
     let key: &'static str = "previous_secret_file";
-    match (chosen, given.previous_secret_file.as_deref().map(Secret::from_file)) {
+    let read =
+        |path: &Path| if path == "built-in" { Ok(Secret::development()) } else { Secret::from_file(path) };
+    match (chosen, given.previous_secret_file.as_deref().map(read)) {
         (chosen, None) => Ok(chosen),
         (Credentials::Secret(secret), Some(Ok(previous))) => {
             Ok(Credentials::Secret(secret.with_previous(previous)))

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 /// The directives that matter when a server is replaced, separated by spaces, each with what to do instead.
-const DIRECTIVES: [(&str, &str); 36] = [
+const DIRECTIVES: [(&str, &str); 35] = [
     ("bind port", "use `resp`, which takes an address with a port"),
     ("unixsocket", "use `unix-socket`"),
     ("unixsocketperm", "use `unix-socket-mode`"),
@@ -26,10 +26,6 @@ const DIRECTIVES: [(&str, &str); 36] = [
     (
         "tls-protocols tls-ciphers tls-ciphersuites",
         "nothing restricts these: the node accepts TLS 1.2 and 1.3, with AEAD ciphers only",
-    ),
-    (
-        "protected-mode",
-        "nothing replaces it: the node serves every client that reaches `resp`, unless it has `require-pass-file`",
     ),
     (
         "client-output-buffer-limit",
@@ -57,7 +53,7 @@ const DIRECTIVES: [(&str, &str); 36] = [
         "use `advertise-resp`",
     ),
     (
-        "notify-keyspace-events stream-node-max-entries slowlog-log-slower-than slowlog-max-len tcp-keepalive enable-debug-command",
+        "notify-keyspace-events stream-node-max-entries slowlog-log-slower-than slowlog-max-len tcp-keepalive protected-mode enable-debug-command",
         "use the setting of the same name, with an equals sign before its value",
     ),
     ("sentinel", "every node is a sentinel; use `sentinel-name` for the name of the master"),

@@ -39,9 +39,9 @@ impl FromStr for SlowLogThreshold {
 #[derive(Clone, Debug, Default)]
 #[non_exhaustive]
 pub struct RedisParameters {
-    /// The keyspace events that the node turns on if its cluster has none.
+    /// The keyspace events that the cluster publishes.
     pub notify_keyspace_events: EventClasses,
-    /// The most entries in a block of a stream, unless the cluster stores another number; 0 means no limit.
+    /// The most entries in a block of a stream; 0 means no limit.
     pub stream_node_max_entries: Option<u32>,
     /// The execution time from which a command enters the slow log.
     pub slowlog_log_slower_than: Option<SlowLogThreshold>,
@@ -50,6 +50,10 @@ pub struct RedisParameters {
 }
 
 impl RedisParameters {
+    pub(crate) fn stream_block_len_max(&self) -> u32 {
+        self.stream_node_max_entries.unwrap_or(ringdove_store::STREAM_BLOCK_LEN_DEFAULT)
+    }
+
     pub(super) fn of(given: &Settings) -> RedisParameters {
         RedisParameters {
             notify_keyspace_events: given.notify_keyspace_events.unwrap_or_default(),

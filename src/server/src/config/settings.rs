@@ -294,21 +294,26 @@ settings! {
         #[arg(long, value_name = "FILE", value_parser = path(), help_heading = "Security")]
         secret_file: PathBuf,
         /// File with the secret that --secret-file or RINGDOVE_SECRET replaces. The node also accepts nodes and clients that
-        /// have only this secret, so that you can change the secret with rolling restarts
+        /// have only this secret, so that you can change the secret with rolling restarts. The word `built-in` stands for the secret of
+        /// nodes that were given none
         #[arg(long, value_name = "FILE", value_parser = path(), help_heading = "Security")]
         previous_secret_file: PathBuf,
         /// Directory with ca.pem, node.pem and node.key (see `ringdove certs`), instead of a secret. Changed files are
         /// reloaded within a minute, or immediately on SIGHUP
         #[arg(long, value_name = "DIR", value_parser = path(), help_heading = "Security")]
         certs: PathBuf,
-        /// File with the password that Redis clients must send with AUTH. A changed file is reloaded within a minute,
-        /// or immediately on SIGHUP
+        /// File with the password of the user `default`, which clients send with AUTH. A changed file is reloaded within a minute,
+        /// or immediately on SIGHUP. The cluster accepts the earlier password until all members have the new one
         #[arg(long, value_name = "FILE", value_parser = path(), help_heading = "Security")]
         require_pass_file: PathBuf,
         /// File with users in the format of Redis's aclfile. The node adds them to its cluster before it serves Redis
-        /// clients. ACL LOAD applies the file again, and ACL SAVE writes it
+        /// clients, and the file replaces all users once all members have started with it. ACL LOAD applies the file at once, and ACL
+        /// SAVE writes it
         #[arg(long, value_name = "FILE", value_parser = path(), help_heading = "Security")]
         acl_file: PathBuf,
+        /// Refuse Redis clients from other addresses than loopback while the user `default` needs no password [default: yes]
+        #[arg(long, value_name = "BOOL", num_args = 0..=1, default_missing_value = "true", help_heading = "Security")]
+        protected_mode: Switch,
         /// Require TLS on the RESP port. With `optional`, the port also serves clients without TLS, so that they can change one at
         /// a time
         #[arg(long = "resp-tls", value_name = "MODE", num_args = 0..=1, default_missing_value = "true", help_heading = "Security")]

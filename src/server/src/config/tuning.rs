@@ -3,8 +3,8 @@
 //! accepts only the value that describes what ringdove does.
 
 use super::ByteSize;
+use ringdove_core::catalog::shared::Values as Remembered;
 use ringdove_session::ConfigSetError;
-use std::collections::BTreeMap;
 
 /// The values that a parameter accepts.
 #[derive(Clone, Copy, Debug)]
@@ -88,44 +88,34 @@ const PARAMETERS: &[(&str, &str, Values)] = &[
         Values::Fixed("use --max-work-memory, --max-pipeline-size and --max-subscriber-buffer"),
     ),
     ("min-replicas-to-write", "0", Values::Fixed("use min-copies, which counts the primary too")),
-    ("protected-mode", "no", Values::Fixed("set a password, or listen on a loopback address")),
 ];
 
-/// The remembered values of these parameters.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(crate) struct Tuning(BTreeMap<&'static str, String>);
+/// Calls `visit` with the name and the value of every parameter.
+pub(crate) fn visit(remembered: &Remembered, visit: &mut dyn FnMut(&str, &str)) {
+    PARAMETERS.iter().for_each(|(name, default, _)| visit(name, remembered.text(name).unwrap_or(default)));
+}
 
-impl Tuning {
-    /// Calls `visit` with the name and the value of every parameter.
-    pub fn visit(&self, visit: &mut dyn FnMut(&str, &str)) {
-        for (name, default, _) in PARAMETERS {
-            visit(name, self.0.get(name).map_or(default, String::as_str));
-        }
-    }
-
-    /// Validates a value, and remembers it in the form that `CONFIG GET` shows.
-    ///
-    /// # Errors
-    /// Fails if there is no such parameter, or if it doesn't accept the value.
-    pub fn set(&mut self, name: &str, value: &str) -> Result<(), ConfigSetError> {
-        let found = PARAMETERS.iter().find(|(known, ..)| *known == name);
-        let &(name, default, values) = found.ok_or(ConfigSetError::Unknown)?;
-        let value = match values {
-            Values::Integer(min, max) => integer(value, min, max).map(|number| number.to_string()),
-            Values::Size => match value.parse() {
-                Ok(ByteSize(bytes)) => Ok(bytes.to_string()),
-                Err(_) => Err("argument must be a memory value".to_owned()),
-            },
-            Values::Switch => match value.to_ascii_lowercase() {
-                word if word == "yes" || word == "no" => Ok(word),
-                _ => Err("argument must be 'yes' or 'no'".to_owned()),
-            },
-            Values::Fixed(_) if value.eq_ignore_ascii_case(default) => Ok(default.to_owned()),
-            Values::Fixed(advice) => Err(format!("ringdove supports only '{default}': {advice}")),
-        };
-        self.0.insert(name, value.map_err(ConfigSetError::Invalid)?);
-        Ok(())
-    }
+/// Validates a value, and returns it in the form that `CONFIG GET` shows.
+///
+/// # Errors
+/// Fails if there is no such parameter, or if it doesn't accept the value.
+pub(crate) fn check(name: &str, value: &str) -> Result<String, ConfigSetError> {
+    let found = PARAMETERS.iter().find(|(known, ..)| *known == name);
+    let &(_, default, values) = found.ok_or(ConfigSetError::Unknown)?;
+    let value = match values {
+        Values::Integer(min, max) => integer(value, min, max).map(|number| number.to_string()),
+        Values::Size => match value.parse() {
+            Ok(ByteSize(bytes)) => Ok(bytes.to_string()),
+            Err(_) => Err("argument must be a memory value".to_owned()),
+        },
+        Values::Switch => match value.to_ascii_lowercase() {
+            word if word == "yes" || word == "no" => Ok(word),
+            _ => Err("argument must be 'yes' or 'no'".to_owned()),
+        },
+        Values::Fixed(_) if value.eq_ignore_ascii_case(default) => Ok(default.to_owned()),
+        Values::Fixed(advice) => Err(format!("ringdove supports only '{default}': {advice}")),
+    };
+    value.map_err(ConfigSetError::Invalid)
 }
 
 /// Parses the value of an integer parameter.
@@ -145,24 +135,17 @@ mod tests {
     use super::*;
 
     #[test]
-    fn values_are_validated_and_remembered() {
-        let mut tuning = Tuning::default();
+    fn values_are_validated() {
         for (name, default, _) in PARAMETERS {
-            assert_eq!(tuning.set(name, default), Ok(()), "{name}");
-            assert!(matches!(tuning.set(name, "plenty"), Err(ConfigSetError::Invalid(_))), "{name}");
+            assert_eq!(check(name, default).as_deref(), Ok(*default), "{name}");
+            assert!(matches!(check(name, "plenty"), Err(ConfigSetError::Invalid(_))), "{name}");
         }
-        tuning.set("repl-backlog-size", "2kb").unwrap();
-        let mut is_shown = false;
-        tuning.visit(&mut |name, value| is_shown |= (name, value) == ("repl-backlog-size", "2048"));
-        assert!(is_shown);
     }
 
     #[test]
     fn no_protection_is_promised_in_vain() {
-        for (name, value) in
-            [("min-replicas-to-write", "2"), ("protected-mode", "yes"), ("maxmemory-clients", "1gb")]
-        {
-            assert!(Tuning::default().set(name, value).is_err(), "{name}");
+        for (name, value) in [("min-replicas-to-write", "2"), ("maxmemory-clients", "1gb")] {
+            assert!(check(name, value).is_err(), "{name}");
         }
     }
 }

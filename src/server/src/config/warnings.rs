@@ -2,6 +2,7 @@
 
 use super::{ByteSize, EventClasses, EvictionPolicy, NodeConfig, RespTls, is_exposed};
 use crate::process;
+use ringdove_core::catalog::shared::SECRET_ADVICE;
 use std::net::{Ipv4Addr, SocketAddr};
 
 impl NodeConfig {
@@ -11,7 +12,13 @@ impl NodeConfig {
         let [resp, admin] = self.tcp_listeners();
         let open = |address: Option<SocketAddr>| address.as_ref().is_some_and(is_exposed);
         let has_passwords = self.require_pass.is_some() || self.acl_file.is_some();
-        if open(resp) && !has_passwords && !self.tls_clients.need_certificates() {
+        if open(resp) && !has_passwords && self.protected_mode {
+            warnings.push(format!(
+                "unless the cluster has a password, protected mode refuses the clients of other machines at {}: set \
+                 --require-pass-file, or --protected-mode no",
+                self.resp
+            ));
+        } else if open(resp) && !has_passwords && !self.tls_clients.need_certificates() {
             warnings.push(format!(
                 "anyone who reaches {} can read and write: set --require-pass-file",
                 self.resp
@@ -22,6 +29,9 @@ impl NodeConfig {
                 "passwords and values can be sent to {} in the clear: require TLS with --resp-tls",
                 self.resp
             ));
+        }
+        if self.require_pass.is_some() && !self.seeds.is_empty() && !self.credentials.have_secret() {
+            warnings.push(format!("several nodes with a password need a secret: {SECRET_ADVICE}"));
         }
         if open(admin) {
             warnings.push(format!("the admin page at {} requires no password", self.admin));

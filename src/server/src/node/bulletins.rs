@@ -19,7 +19,8 @@ use std::time::Duration;
 const BYTES_MAX: usize = 32 << 10;
 const TIMEOUT: Duration = Duration::from_secs(2);
 /// The findings that are logged when they appear. Nothing else tells the reader of the log about their causes.
-const LOGGED: [&str; 5] = ["MemoryFull", "MemoryLimitNear", "QuicPortOpen", "AddressShared", "MtuTooSmall"];
+const LOGGED: [&str; 6] =
+    ["UpgradeStepMissing", "MemoryFull", "MemoryLimitNear", "QuicPortOpen", "AddressShared", "MtuTooSmall"];
 
 /// The time after which a bulletin is repeated. A node receives about ten in a second at most, whatever the cluster's size.
 fn period_us(engine: EngineView<'_>) -> u64 {

@@ -41,6 +41,14 @@ use std::task::Poll;
 use std::time::Duration;
 use tokio::sync::{mpsc, watch};
 
+/// A client that the node's QUIC endpoint has accepted.
+pub struct Arrival {
+    pub(super) connection: ClientConnection,
+    pub(super) user: Option<CallUser>,
+    /// Whether the client has only the built-in secret, and no login. Such a client may stay until the user `default` is guarded.
+    pub(super) is_guest: bool,
+}
+
 /// Serves the clients that the node's QUIC endpoint accepts, until the node ends. The endpoint stays on the links
 /// thread, and the sessions are spread over all threads.
 pub async fn accept(
@@ -48,17 +56,17 @@ pub async fn accept(
     limits: SessionLimits,
     front: Arc<RespServer>,
     admin: AdminSource,
-    mut clients: mpsc::UnboundedReceiver<(ClientConnection, Option<CallUser>)>,
+    mut clients: mpsc::UnboundedReceiver<Arrival>,
 ) {
     let sampler: Arc<Sampler> = Arc::default();
-    while let Some((connection, user)) = clients.recv().await {
+    while let Some(arrival) = clients.recv().await {
         core.await_start().await;
         let (seat, served, admin) = (core.threads().seat(), core.clone(), admin.clone());
         let sampler: Arc<Sampler> = sampler.clone();
         front.spawn_caller(seat.thread, move |thread| async move {
             let status_requests =
                 StatusRequests::new(served.clone(), admin, thread.server().clone(), sampler);
-            serve(served, thread, limits, status_requests, connection, user).await;
+            serve(served, thread, limits, status_requests, arrival).await;
             drop(seat);
         });
     }
@@ -74,8 +82,7 @@ async fn serve(
     thread: CallerThread,
     limits: SessionLimits,
     status_requests: StatusRequests,
-    connection: ClientConnection,
-    user: Option<CallUser>,
+    Arrival { connection, user, is_guest }: Arrival,
 ) {
     let ClientConnection { hello, addr, send, recv, connection } = connection;
     tracing::debug!(%addr, name = %hello.name, "client connected");
@@ -106,6 +113,7 @@ async fn serve(
         tables,
         summary: core.summary(),
         zone: None,
+        is_guest,
         has_changed: false,
         maps: AwaitedMaps::default(),
         leave_waiter: LeaveWaiter::new(core.clone()),
@@ -155,6 +163,8 @@ struct Client<'a> {
     summary: Cached<Summary>,
     /// The zone that the client has stated.
     zone: Option<String>,
+    /// See [`Arrival::is_guest`].
+    is_guest: bool,
     /// Whether the output may reveal changes that are not in the journal yet.
     has_changed: bool,
     maps: AwaitedMaps,
@@ -359,7 +369,8 @@ impl Client<'_> {
                 access: core.access(&mut self.summary, self.number),
             };
             host.accounts.begin_turn(host.access.now());
-            if !host.follow_users() || !self.life.may_run_under(host.access.table()) {
+            let is_locked_out: bool = self.is_guest && host.access.summary().is_guarded();
+            if is_locked_out || !host.follow_users() || !self.life.may_run_under(host.access.table()) {
                 return Ok(Event::Lost);
             }
             let mut taken_bytes: usize = 0;

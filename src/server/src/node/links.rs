@@ -2,11 +2,13 @@
 //! client connections to `clients`.
 
 use super::NodeCore;
+use super::clients::Arrival;
 use super::resp::RespServer;
 use crate::quic::{Links, LocalFuture, Mesh, Rejection};
 use crate::raft::{RaftLog, Route};
 use crate::task::spawn_local;
 use bytes::Bytes;
+use ringdove_client::pki::Role;
 use ringdove_client::quic::hello::Login;
 use ringdove_client::quic::{ClientConnection, CloseCode, DialError, DownReason, Hello};
 use ringdove_core::frame::Class;
@@ -26,7 +28,7 @@ pub struct NodeLinks {
     mesh: Mesh,
     log: RaftLog,
     front: Arc<RespServer>,
-    clients: mpsc::UnboundedSender<(ClientConnection, Option<CallUser>)>,
+    clients: mpsc::UnboundedSender<Arrival>,
 }
 
 impl NodeLinks {
@@ -36,7 +38,7 @@ impl NodeLinks {
         mesh: Mesh,
         log: RaftLog,
         front: Arc<RespServer>,
-        clients: mpsc::UnboundedSender<(ClientConnection, Option<CallUser>)>,
+        clients: mpsc::UnboundedSender<Arrival>,
     ) -> NodeLinks {
         NodeLinks { core, mesh, log, front, clients }
     }
@@ -99,7 +101,7 @@ impl Links for NodeLinks {
         let (core, log) = (self.core.clone(), self.log.clone());
         Box::pin(async move {
             if core.0.bulletins.receive(peer, &body, core.mono_us())
-                || core.0.password_states.receive(peer, &body)
+                || body.starts_with(super::surveys::PASSWORD_STATE)
             {
                 return Ok(Bytes::new());
             }
@@ -121,7 +123,10 @@ impl Links for NodeLinks {
     }
 
     fn client(&self, connection: ClientConnection, user: Option<CallUser>) {
-        let _node_is_ending = self.clients.send((connection, user));
+        let has_built_in_secret: bool = self.mesh.has_built_in_secret(&connection.connection);
+        let is_guest: bool = has_built_in_secret && user.is_none();
+        let user: Option<CallUser> = user.map(|user| user.with_built_in_secret(has_built_in_secret));
+        let _node_is_ending = self.clients.send(Arrival { connection, user, is_guest });
     }
 
     fn outdated(&self, hello: &Hello) -> Option<String> {
@@ -147,6 +152,13 @@ impl Links for NodeLinks {
             return Err(Rejection(OTHER_CLUSTER.to_owned()));
         }
         Ok(())
+    }
+
+    fn refuses_built_in_secret(&self, hello: &Hello) -> bool {
+        self.core.inspect(|engine, _| match hello.role {
+            Role::Node => engine.refuses_built_in_secret(hello.node),
+            Role::Client => engine.is_guarded(),
+        })
     }
 
     fn is_joiner(&self, hello: &Hello) -> bool {

@@ -22,7 +22,7 @@
 //! - `direct`: runs the calls of an embedding program on the caller's thread.
 //! - [`maps`]: creates named maps.
 //! - [`admin`]: answers the admin server's requests. `data_directory` supplies the data directory's statistics.
-//!   `bulletins` exchanges findings with the other members, and `password_states` whether they require a password.
+//!   `bulletins` exchanges findings with the other members.
 //! - [`top`]: finds the busiest and the largest keys for `ringdove top`.
 //! - [`raft_tasks`]: connects the engine to the Raft log.
 //! - `persistence`: replays and writes the journal. `restart` classifies the data directory at startup.
@@ -57,7 +57,6 @@ mod offline;
 mod outlet;
 mod parameters;
 mod password;
-mod password_states;
 pub mod persistence;
 mod publications;
 pub mod raft_tasks;
@@ -87,6 +86,7 @@ use budget::Budget;
 use lock::{Locked, Purpose};
 use parking_lot::Mutex;
 use ringdove_commands::op::ReplyBytes;
+use ringdove_core::catalog::shared::SECRET_ADVICE;
 use ringdove_core::clients::{ConnectionId, Query};
 use ringdove_core::ids::{Incarnation, Level, VoterId};
 use ringdove_core::outcome::RequestId;
@@ -165,7 +165,6 @@ struct Shared {
     queries: mpsc::UnboundedSender<Arc<Query>>,
     inquiries: surveys::Inquiries,
     bulletins: bulletins::Bulletins,
-    password_states: password_states::PasswordStates,
     /// How long output has waited for the journal.
     disk_waits: Mutex<Waits>,
     tables: watch::Sender<Arc<Table>>,
@@ -257,7 +256,6 @@ impl NodeCore {
             queries,
             inquiries: surveys::Inquiries::default(),
             bulletins: bulletins::Bulletins::default(),
-            password_states: password_states::PasswordStates::default(),
             disk_waits: Mutex::default(),
             tables: watch::Sender::new(engine.table().clone()),
             left: watch::Sender::default(),
@@ -395,12 +393,12 @@ impl NodeCore {
     }
 
     /// Flushes the engine whenever there was input.
-    pub async fn run_flusher(self, mesh: Mesh) {
+    pub async fn run_flusher(self, mesh: Mesh, front: Arc<resp::RespServer>) {
         let (mut replies, mut outputs) = (VecDeque::new(), Vec::new());
         loop {
             self.0.flush.0.notified().await;
             scheduler::end_of_batch().await;
-            self.flush(&mesh, &mut replies, &mut outputs).await;
+            self.flush(&mesh, &front, &mut replies, &mut outputs).await;
             replies.shrink_to(OUTPUTS_RETAINED_MAX);
             outputs.shrink_to(OUTPUTS_RETAINED_MAX);
         }
@@ -474,6 +472,7 @@ impl NodeCore {
     async fn flush(
         &self,
         mesh: &Mesh,
+        front: &resp::RespServer,
         replies: &mut VecDeque<(RequestId, ReplyBytes)>,
         outputs: &mut Vec<Output>,
     ) {
@@ -487,6 +486,9 @@ impl NodeCore {
             outputs.append(&mut guard.locked.deferred);
             guard.locked.journal.as_ref().and_then(|journal| journal.required_sync(true))
         };
+        if outputs.iter().any(|output| matches!(output, Output::TableChanged)) {
+            self.with(|engine, now| front.follow_settings(engine, now));
+        }
         if let Some(required_sync) = self.finish_writes(required_sync, true)
             && self.wait_synced_if_required(required_sync).await.is_err()
         {
@@ -575,7 +577,7 @@ impl NodeCore {
                 let (table, settled) =
                     self.inspect(|engine, _| (engine.table().clone(), engine.settled_incarnation()));
                 mesh.set_incarnation(settled);
-                mesh.end_outdated();
+                mesh.end_refused();
                 let mut offline = self.0.offline.lock();
                 *offline = offline.after(&table, self.mono_us());
                 drop(offline);
@@ -591,6 +593,9 @@ impl NodeCore {
                  histories differ: restart this node, and it will adopt the data of the cluster"
                     .to_owned(),
             ),
+            Output::SecretNeeded => self.end(format!(
+                "several nodes need a secret if they have a password or users, because the built-in secret is public: {SECRET_ADVICE}"
+            )),
             Output::OlderCluster(peer) => self.end(Level::older_cluster(peer)),
             Output::UnwantedDirectory(level) => self.give_up_directory(level),
             Output::Twin(other) => {

@@ -1,73 +1,108 @@
-//! Applies `CONFIG SET` to a `NodeConfig`. Values are parsed and validated as they are at startup, except that a tiny
-//! memory limit causes only a warning.
+//! Converts between a `NodeConfig` and the parameters of `CONFIG SET`. Values are parsed and validated as they are at startup, except
+//! that a tiny memory limit causes only a warning.
 
-use crate::config::tuning::{Tuning, integer};
+use crate::config::tuning::{self, integer};
 use crate::config::{
-    Bounded, ByteSize, Change, Conflict, MasterNames, NodeConfig, Password, Switch, change_of, removed,
+    Bounded, ByteSize, Conflict, EventClasses, MasterNames, NodeConfig, SlowLogThreshold, Switch, change_of,
+    removed,
 };
+use ringdove_commands::command::permissions::hash_password;
+use ringdove_core::catalog::shared::{
+    ACL_FILE, EVENTS, EVICTION, MEMORY_LIMIT, PASSWORD, PROTECTED_MODE, SURVIVAL, Value, Values,
+};
+use ringdove_core::notifications::Classes;
 use ringdove_core::sort;
 use ringdove_core::table::REPLICAS_MAX;
-use ringdove_session::{ConfigSetError, STREAM_BLOCK_LEN};
-use std::collections::BTreeSet;
+use ringdove_session::telemetry::{SLOW_LEN_DEFAULT, SLOWER_THAN_US_DEFAULT};
+use ringdove_session::{
+    ConfigSetError, HOLD_LEVEL, OwnSettings, SLOW_LEN_BOUND, SLOW_LEN_MAX, SLOWER_THAN, STREAM_BLOCK_LEN,
+};
 use std::time::Duration;
 
-/// The value of [`STREAM_BLOCK_LEN`] among `parameters`, if it is there and valid.
-pub fn stream_block_len(parameters: &[(&str, &str)]) -> Option<u32> {
-    parameters.iter().find(|(name, _)| name.eq_ignore_ascii_case(STREAM_BLOCK_LEN))?.1.parse().ok()
+pub(super) fn yes_or_no(is_on: bool) -> &'static str {
+    if is_on { "yes" } else { "no" }
 }
 
-/// The parameters that a node's own settings determine, so that the values which the cluster stores don't apply.
-pub fn pinned(config: &NodeConfig) -> BTreeSet<String> {
-    let default = NodeConfig::default();
-    // A program that embeds a node sets fields instead of giving settings.
-    let fields = [
-        ("max_memory", config.memory_bytes_max != default.memory_bytes_max),
-        ("eviction", config.eviction != default.eviction),
-        ("announce_mode", config.announce_mode != default.announce_mode),
-        ("resp_redirect", config.resp_redirect),
-        ("local_keyspace", config.local_keyspace),
-        ("split_transactions", config.split_transactions),
-        ("idle_timeout", config.idle_timeout != default.idle_timeout),
-        ("tcp_keepalive", config.tcp_keepalive != default.tcp_keepalive),
-        ("sentinel_name", config.sentinel.names != default.sentinel.names),
-        ("slowlog_log_slower_than", config.redis_parameters.slowlog_log_slower_than.is_some()),
-        ("slowlog_max_len", config.redis_parameters.slowlog_max_len.is_some()),
-    ];
-    let changed = fields.into_iter().filter_map(|(key, differs)| differs.then_some(key));
-    let parameter =
-        |key| if let Change::AtNode(name) = change_of(key) { Some(name.to_owned()) } else { None };
-    config.given_keys.iter().copied().chain(changed).filter_map(parameter).collect()
+/// The values of the parameters that have a setting, except for the numbers of replicas.
+fn values_of(config: &NodeConfig) -> Values {
+    let (mut values, redis) = (Values::new(), &config.redis_parameters);
+    let mut add = |name: &str, value: &dyn ToString| values.insert(name, Value::Text(value.to_string()));
+    match config.memory_bytes_max > 0 || config.given_keys.contains(&"max_memory") {
+        true => add(MEMORY_LIMIT, &config.memory_bytes_max),
+        false => add(MEMORY_LIMIT, &"default"),
+    }
+    add(EVICTION, &config.eviction.as_str());
+    add("announce-mode", &config.announce_mode.as_str());
+    add("ringdove-redirect", &yes_or_no(config.resp_redirect));
+    add("local-keyspace", &yes_or_no(config.local_keyspace));
+    add("split-transactions", &yes_or_no(config.split_transactions));
+    add(PROTECTED_MODE, &yes_or_no(config.protected_mode));
+    add(HOLD_LEVEL, &yes_or_no(config.hold_level));
+    add("timeout", &config.idle_timeout.as_secs());
+    add("tcp-keepalive", &config.tcp_keepalive.as_secs());
+    add("sentinel-name", &config.sentinel.names.join(","));
+    add(SURVIVAL, &config.cluster.survival.as_str());
+    add(EVENTS, &redis.notify_keyspace_events.0);
+    add(STREAM_BLOCK_LEN, &redis.stream_block_len_max());
+    add(SLOWER_THAN, &redis.slowlog_log_slower_than.map_or(SLOWER_THAN_US_DEFAULT, |us| us.0));
+    add(
+        SLOW_LEN_MAX,
+        &redis.slowlog_max_len.map_or(SLOW_LEN_DEFAULT, |len| len.min(SLOW_LEN_BOUND) as usize),
+    );
+    values
 }
 
-/// Changes parameters, named as in Redis, and checks the resulting configuration.
+/// The settings with which a node starts. The engine adds the ACL file.
+pub fn own_settings(config: &NodeConfig) -> OwnSettings {
+    let (mut own, defaults) = (OwnSettings::default(), values_of(&NodeConfig::default()));
+    for (name, value) in values_of(config).iter() {
+        // A program that embeds a node sets fields instead of giving settings.
+        let is_given: bool = defaults.get(name) != Some(value)
+            || config.given_keys.iter().any(|key| change_of(key).parameter() == Some(name));
+        own.set_flag(name, value.clone(), is_given);
+    }
+    let password = config.require_pass.as_ref().map(|password| hash_password(password.expose()));
+    own.set_flag(PASSWORD, Value::Password(password), password.is_some());
+    own.set_flag(ACL_FILE, Value::AclFile(None), false);
+    own
+}
+
+/// Changes parameters, named as in Redis, and checks the resulting configuration. Returns the values as CONFIG GET would show them.
 ///
 /// # Errors
-/// Returns the index of the offending parameter and the error. `config` and `tuning` may have been partly changed.
-pub fn change(
-    config: &mut NodeConfig,
-    tuning: &mut Tuning,
-    parameters: &[(&str, &str)],
-) -> Result<(), (usize, ConfigSetError)> {
+/// Returns the index of the offending parameter and the error.
+pub fn check(mut config: NodeConfig, parameters: &[(&str, &str)]) -> Result<Values, (usize, ConfigSetError)> {
     let mut indices: Vec<usize> = (0..parameters.len()).collect();
     // Apply `min-copies` last, because setting `replicas` may adjust it, and an explicit value must win.
-    sort::by_key(&mut indices, |&index| parameters[index].0.eq_ignore_ascii_case("min-copies"));
-    let mut conflict = None;
+    sort::by_key(&mut indices, |&index| parameters[index].0 == "min-copies");
+    let (mut values, mut conflict) = (Values::new(), None);
     for index in indices {
         let (name, value) = parameters[index];
-        change_one(config, tuning, name, value).map_err(|refusal| (index, refusal))?;
+        let remembered: Option<String> =
+            change_one(&mut config, name, value).map_err(|refusal| (index, refusal))?;
+        if let Some(text) = remembered.as_deref().or(values_of(&config).text(name)) {
+            values.insert_text(name, text);
+        } else {
+            values.insert_text("replicas", &config.cluster.replicas.to_string());
+            values.insert_text("min-copies", &config.cluster.min_copies.to_string());
+        }
         // Remember a conflict instead of failing at once, because a later parameter may resolve it.
         let since = conflict.map_or(index, |(since, _)| since);
         conflict = config.check_at_runtime().err().map(|Conflict { reason, .. }| (since, reason));
     }
-    conflict.map_or(Ok(()), |(index, reason)| Err((index, ConfigSetError::Invalid(reason))))
+    conflict.map_or(Ok(values), |(index, reason)| Err((index, ConfigSetError::Invalid(reason))))
 }
 
-fn change_one(
+/// Changes one parameter. Returns the value of a parameter that has no effect, and is only remembered.
+///
+/// # Errors
+/// If the parameter can't be set to this value.
+pub fn change_one(
     config: &mut NodeConfig,
-    tuning: &mut Tuning,
     name: &str,
     value: &str,
-) -> Result<(), ConfigSetError> {
+) -> Result<Option<String>, ConfigSetError> {
+    let number = |min: i64, max: i64| integer(value, min, max).map_err(ConfigSetError::Invalid);
     let invalid = |reason: &str| ConfigSetError::Invalid(reason.to_owned());
     let is_on = || match value.parse() {
         Ok(Switch(is_on)) => Ok(is_on),
@@ -77,22 +112,21 @@ fn change_one(
         Ok(Bounded::<1, { REPLICAS_MAX as u32 }>(count)) => Ok(count as u8),
         Err(_) => Err(invalid("argument must be a number from 1 to 8")),
     };
-    let seconds = || match integer(value, 0, i32::MAX.into()) {
-        Ok(seconds) => Ok(Duration::from_secs(seconds as u64)),
-        Err(reason) => Err(ConfigSetError::Invalid(reason)),
-    };
-    match name.to_ascii_lowercase().as_str() {
-        "maxmemory" if value.eq_ignore_ascii_case("default") => config.set_memory_limit(None),
-        "maxmemory" => {
+    let seconds = || number(0, i32::MAX.into()).map(|seconds| Duration::from_secs(seconds as u64));
+    let redis = &mut config.redis_parameters;
+    match name {
+        MEMORY_LIMIT if value.eq_ignore_ascii_case("default") => config.set_memory_limit(None),
+        MEMORY_LIMIT => {
             let ByteSize(bytes) = value.parse().map_err(|_| invalid("argument must be a memory value"))?;
             config.set_memory_limit(Some(bytes));
         }
-        "maxmemory-policy" => {
+        EVICTION => {
             let unknown =
                 |_| invalid(&format!("argument must be one of: {}", ringdove_store::EvictionPolicy::names()));
             config.eviction = value.parse().map_err(unknown)?;
         }
-        "requirepass" => config.require_pass = password(value).map_err(invalid)?,
+        PROTECTED_MODE => config.protected_mode = is_on()?,
+        SURVIVAL => config.cluster.survival = value.parse().map_err(ConfigSetError::Invalid)?,
         "announce-mode" => {
             config.announce_mode =
                 value.parse().map_err(|_| invalid("argument must be one of: cluster, standalone"))?;
@@ -114,37 +148,42 @@ fn change_one(
         "sentinel-name" => {
             MasterNames(config.sentinel.names) = value.parse().map_err(ConfigSetError::Invalid)?
         }
-        "hold-level" => config.hold_level = is_on()?,
-        STREAM_BLOCK_LEN => {
-            stream_block_len(&[(name, value)])
-                .ok_or_else(|| invalid("argument must be a number from 0 to 4294967295"))?;
+        HOLD_LEVEL => config.hold_level = is_on()?,
+        EVENTS => {
+            let unknown = || invalid("Invalid event class character. Use 'Ag$lshzxeKEtmdn'.");
+            redis.notify_keyspace_events = EventClasses(Classes::parse(value).ok_or_else(unknown)?);
         }
+        STREAM_BLOCK_LEN => {
+            let len: u32 =
+                value.parse().map_err(|_| invalid("argument must be a number from 0 to 4294967295"))?;
+            redis.stream_node_max_entries = Some(len);
+        }
+        SLOWER_THAN => redis.slowlog_log_slower_than = Some(SlowLogThreshold(number(-1, i64::MAX)?)),
+        SLOW_LEN_MAX => redis.slowlog_max_len = Some(number(0, SLOW_LEN_BOUND.into())? as u32),
         "maxclients" | "proto-max-bulk-len" | "port" | "bind" | "databases" | "unixsocket"
         | "unixsocketperm" | "save" | "appendonly" | "appendfsync" | "dir" | "cluster-enabled"
         | "threads" => {
             return Err(ConfigSetError::Immutable);
         }
         name if let Some(reason) = removed(name) => return Err(ConfigSetError::Invalid(reason)),
-        name => tuning.set(name, value)?,
+        name => return tuning::check(name, value).map(Some),
     }
-    Ok(())
-}
-
-/// The password that clients must give from now on; none if the value is empty.
-fn password(value: &str) -> Result<Option<Password>, &'static str> {
-    if value.contains(char::REPLACEMENT_CHARACTER) {
-        return Err("argument must be UTF-8");
-    }
-    Ok((!value.is_empty()).then(|| Password::new(value)))
+    Ok(None)
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use ringdove_session::{EVENTS, SLOW_LEN_MAX, SLOWER_THAN, SURVIVAL};
 
-    fn change(config: &mut NodeConfig, parameters: &[(&str, &str)]) -> Result<(), (usize, ConfigSetError)> {
-        super::change(config, &mut Tuning::default(), parameters)
+    fn change(
+        config: &mut NodeConfig,
+        parameters: &[(&str, &str)],
+    ) -> Result<Values, (usize, ConfigSetError)> {
+        let values = check(config.clone(), parameters)?;
+        for name in ["replicas", "min-copies"] {
+            values.text(name).into_iter().for_each(|text| drop(change_one(config, name, text).unwrap()));
+        }
+        Ok(values)
     }
 
     #[test]
@@ -156,39 +195,35 @@ mod tests {
         assert!(refusal("maxmemory", "128gb").contains("127 GiB at most"));
         assert!(refusal("maxmemory", "lots").contains("memory value"));
         assert!(refusal("maxmemory-policy", "random").contains("volatile-ttl"));
-        assert!(refusal("requirepass", "p\u{fffd}").contains("UTF-8"));
+        assert!(refusal(SLOWER_THAN, "x").contains("couldn't be parsed into an integer"));
+        assert!(refusal(SLOWER_THAN, "-2").contains("between -1 and"));
         assert!(refusal("unbatched-replication", "1").contains("was removed in version 0.6.0: leave it out"));
     }
 
     #[test]
     fn settings_documented_as_changeable_can_be_changed() {
-        let values = ["1", "yes", "512mb", "noeviction", "standalone"];
+        let values = ["1", "yes", "512mb", "noeviction", "standalone", "takeover", "Ex"];
         for key in crate::config::Settings::KEYS {
             let Some(name) = change_of(key).parameter() else { continue };
-            // The session and its host handle these parameters themselves.
-            if [EVENTS, SURVIVAL, SLOWER_THAN, SLOW_LEN_MAX].contains(&name) {
-                continue;
-            }
+            let is_declared = values_of(&NodeConfig::default()).get(name).is_some();
+            assert!(is_declared || ["replicas", "min-copies"].contains(&name), "{name}");
             let takes = |value: &str| change(&mut NodeConfig::default(), &[(name, value)]).is_ok();
             assert!(values.into_iter().any(takes), "{name}");
         }
     }
 
     #[test]
-    fn valid_values_are_applied() {
-        let mut config = NodeConfig::default();
-        for (name, value) in [
-            ("maxmemory", "\"512mb\"\r"),
-            ("MAXMEMORY-policy", "ALLKEYS-LRU"),
-            ("requirepass", "hunter2"),
-            ("ringdove-redirect", "yes"),
+    fn valid_values_get_their_usual_form() {
+        for (name, value, usual) in [
+            ("maxmemory", "\"512mb\"\r", "536870912"),
+            ("maxmemory", "DEFAULT", "default"),
+            ("maxmemory-policy", "ALLKEYS-LRU", "allkeys-lru"),
+            ("ringdove-redirect", "true", "yes"),
+            ("repl-backlog-size", "2kb", "2048"),
         ] {
-            change(&mut config, &[(name, value)]).unwrap_or_else(|refusal| panic!("{name}: {refusal:?}"));
+            let values = change(&mut NodeConfig::default(), &[(name, value)]).unwrap();
+            assert_eq!(values.texts().collect::<Vec<_>>(), [(name, usual)]);
         }
-        assert_eq!((config.memory_bytes_max, config.resp_redirect), (512 << 20, true));
-        assert!(config.require_pass.as_ref().is_some_and(|password| password.matches(b"hunter2")));
-        change(&mut config, &[("requirepass", "")]).unwrap();
-        assert!(config.require_pass.is_none());
     }
 
     #[test]

@@ -45,8 +45,10 @@ impl PasswordFile {
         match Password::read_again(&self.path) {
             Ok(password) => {
                 self.refused = None;
-                self.front.set_password(Some(password));
-                tracing::info!("password file reloaded; new clients must use its password");
+                self.front.set_password(&password);
+                tracing::info!(
+                    "password file reloaded; a new password replaces the old one once all members have it"
+                );
             }
             Err(error) => {
                 if self.refused.get_or_insert_default().is_due(now) {

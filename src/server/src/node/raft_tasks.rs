@@ -5,6 +5,7 @@ use super::{LogOrder, NodeCore};
 use crate::quic::{Mesh, RequestError};
 use crate::raft::{FILE_NAME, OutgoingRpc, ProposeError, RaftLog, RpcFailure, Space, Synced};
 use crate::task::spawn_local;
+use ringdove_core::ids::Level;
 use ringdove_core::notifications::Classes;
 use ringdove_core::table::Table;
 use ringdove_engine::node::SwapError;
@@ -52,8 +53,7 @@ pub async fn confirm_settings(core: &NodeCore) -> &'static str {
     "+OK\r\n"
 }
 
-/// Turns on the keyspace notifications of the node's settings once the node is a member, unless its cluster has any. A cluster
-/// that this node has formed has them from its first table on.
+/// At level 7, turns on the keyspace notifications of the node's settings once the node is a member, unless its cluster has any.
 pub async fn request_first_notifications(core: NodeCore, wanted: Classes) {
     if wanted == Classes::NONE {
         return;
@@ -61,6 +61,9 @@ pub async fn request_first_notifications(core: NodeCore, wanted: Classes) {
     let mut tables = core.tables();
     loop {
         let table: Arc<Table> = tables.borrow_and_update().clone();
+        if table.level >= Level::SHARED_SETTINGS {
+            return;
+        }
         if table.is_live(core.inspect(|engine, _| engine.me())) {
             match table.notifications {
                 Classes::NONE => _ = core.with(|engine, now| engine.admin(now).set_notifications(wanted)),

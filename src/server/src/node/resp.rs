@@ -1,6 +1,6 @@
 //! The connections of Redis clients. `listener` accepts them, `connection` drives each of them, `supervisor` watches
 //! over them, and `tasks` performs the commands that need the disk or other members. `callers` adds the QUIC clients to
-//! the list of clients and to the statistics.
+//! the list of clients and to the statistics, and `settings` applies the parameters of CONFIG SET.
 //!
 //! [`RespServer`] is the state that all threads share, and `RespThread` is the state of one thread. Only a connection's
 //! own thread uses its state machine. Other threads send that thread an order, or use the connection's `RespSink`.
@@ -13,6 +13,7 @@ mod idle;
 mod listener;
 mod metrics;
 mod queries;
+mod settings;
 mod sink;
 mod stalls;
 mod supervisor;
@@ -29,9 +30,8 @@ use super::closing::CLOSE_TIMEOUT;
 use super::handshakes::Handshakes;
 use super::threads::ThreadId;
 use crate::buffers::SpareBuffer;
-use crate::config::tuning::Tuning;
-use crate::config::{NodeConfig, Password};
-use crate::handoff::{Cached, Published, Wake};
+use crate::config::NodeConfig;
+use crate::handoff::{Cached, Wake};
 use crate::log_throttle::LogThrottle;
 use crate::process;
 use crate::quic::Mesh;
@@ -41,17 +41,17 @@ use futures_util::future::LocalBoxFuture;
 use host::RespHost;
 use parking_lot::Mutex;
 use ringdove_commands::op::ReplyBytes;
+use ringdove_core::catalog::shared::Values;
 use ringdove_core::time::Now;
 use ringdove_engine::interface::Summary;
 use ringdove_session::telemetry::{Listener, Sample};
-use ringdove_session::{SaveStats, StoredParameters, Telemetry};
+use ringdove_session::{SaveStats, Telemetry};
 use sink::{Client, RespSink};
 use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, VecDeque};
 use std::net::SocketAddr;
 use std::rc::Rc;
 use std::sync::Arc;
-use std::sync::atomic::Ordering::Relaxed;
 use std::sync::atomic::{AtomicBool, AtomicUsize};
 use telemetry::{Counter, NodeStats, StatsOfThread, ThreadStats};
 use tokio::sync::{mpsc, oneshot};
@@ -69,20 +69,16 @@ type Order = (Priority, Box<dyn FnOnce(Rc<RespThread>) -> LocalBoxFuture<'static
 /// The state that all RESP connections of a node share. The holder of one of its locks never waits for the engine.
 pub struct RespServer {
     core: NodeCore,
-    /// The configuration, including changes by `CONFIG SET` and by the password file. It only changes under the node
-    /// lock, like the next two fields.
+    /// The configuration, with the parameters that are in effect. It only changes under the node lock, like the next field.
     config: Mutex<NodeConfig>,
-    tuning: Mutex<Tuning>,
-    stored: Mutex<StoredParameters>,
-    /// Whether `CONFIG SET requirepass` has replaced the password with which the node would restart.
-    has_temporary_password: AtomicBool,
+    /// The values of those parameters.
+    applied: Mutex<Values>,
     is_stopping: AtomicBool,
     /// Whether the node has been found to serve since its start.
     has_served: AtomicBool,
     saves: Mutex<SaveStats>,
     process: process::Sampler,
     clients_max: u32,
-    password: Published<Option<Password>>,
     redirect: AtomicBool,
     has_local_keyspace: AtomicBool,
     announces_replicas: bool,
@@ -143,7 +139,6 @@ struct RespThread {
     stall_list: RefCell<Vec<u64>>,
     stall_listed: Wake,
     summary: RefCell<Cached<Summary>>,
-    password: RefCell<Cached<Option<Password>>>,
     spare_input: SpareBuffer,
     spare_output: SpareBuffer,
     /// The replies that the current connection is processing.
@@ -174,20 +169,17 @@ impl RespServer {
             core.with(|engine, _| engine.registry_mut().note_sentinel_client());
         }
         let server = Arc::new(RespServer {
-            tuning: Mutex::default(),
-            stored: Mutex::default(),
-            has_temporary_password: AtomicBool::new(false),
+            applied: Mutex::new(core.inspect(|engine, _| engine.own_settings().flags().clone())),
             is_stopping: AtomicBool::new(false),
             has_served: AtomicBool::new(false),
             saves: Mutex::default(),
             process: process::Sampler::default(),
             clients_max,
-            password: Published::new(config.require_pass.clone()),
-            redirect: AtomicBool::new(config.resp_redirect),
-            has_local_keyspace: AtomicBool::new(config.local_keyspace),
+            redirect: AtomicBool::default(),
+            has_local_keyspace: AtomicBool::default(),
             announces_replicas: config.announce_replicas,
             keeps_refused_clients: config.keep_refused_clients,
-            splits_transactions: AtomicBool::new(config.split_transactions),
+            splits_transactions: AtomicBool::default(),
             tls: Mutex::default(),
             handshakes: Handshakes::new(orders.len()),
             local,
@@ -197,9 +189,10 @@ impl RespServer {
             counters: Counters::default(),
             stats: Arc::new(NodeStats::new(orders.len())),
             orders: orders.into(),
-            config: Mutex::new(config),
+            config: Mutex::new(config.clone()),
             core,
         });
+        server.publish(&config);
         let threads = server.core.threads();
         for (id, queue) in threads.ids().zip(queues) {
             let shared = server.clone();
@@ -218,21 +211,6 @@ impl RespServer {
     /// Requires TLS of clients that connect from now on.
     pub fn set_tls(&self, config: rustls::ServerConfig) {
         *self.tls.lock() = Some(TlsAcceptor::from(Arc::new(config)));
-    }
-
-    /// Sets the password for new clients, and for connected clients that have not authenticated yet.
-    pub fn set_password(&self, password: Option<Password>) {
-        // The node lock keeps a concurrent CONFIG SET from restoring the old password.
-        self.core.inspect(|_, _| {
-            self.config.lock().require_pass.clone_from(&password);
-            self.password.publish(password);
-            self.has_temporary_password.store(false, Relaxed);
-        });
-    }
-
-    /// Whether the node has a password of its own.
-    pub(super) fn has_password(&self) -> bool {
-        self.config.lock().require_pass.is_some()
     }
 
     fn telemetry(&self, thread: ThreadId, listener: Listener) -> Telemetry {
@@ -320,7 +298,6 @@ impl RespThread {
             stall_list: RefCell::default(),
             stall_listed: Wake::default(),
             summary: RefCell::new(server.core.summary()),
-            password: RefCell::new(server.password.latest()),
             spare_input: SpareBuffer::new(SPARE_INPUT_BYTES_MAX),
             spare_output: SpareBuffer::new(SPARE_OUTPUT_BYTES_MAX),
             replies: RefCell::default(),
@@ -352,9 +329,7 @@ impl RespThread {
     /// Runs `act` with the host of the connection whose sink has this number. No connection has the number 0.
     #[inline(always)]
     fn with_host<R>(&self, number: u64, act: impl FnOnce(&mut RespHost<'_>) -> R) -> R {
-        let (front, summary, password) =
-            (&*self.server, &mut *self.summary.borrow_mut(), &mut *self.password.borrow_mut());
-        front.password.refresh(password);
-        act(&mut RespHost { front, thread: self, access: front.core.access(summary, number), password })
+        let (front, summary) = (&*self.server, &mut *self.summary.borrow_mut());
+        act(&mut RespHost { front, thread: self, access: front.core.access(summary, number) })
     }
 }

@@ -7,7 +7,7 @@ use super::persistence::LoadOptions;
 use super::resp::{RespServer, UnixSocket};
 use super::threads::ThreadId;
 use super::threads::{RunningThreads, Threads};
-use super::{NodeCore, admin, advertise, clients, closing, raft_tasks, seeds};
+use super::{NodeCore, admin, advertise, clients, closing, parameters, raft_tasks, seeds};
 use crate::admin_http;
 use crate::clock::Clock;
 use crate::config::{CredentialsError, NodeConfig, SyncMode, UnixSocketConfig};
@@ -37,7 +37,7 @@ use ringdove_engine::interface::{Engine, Replay};
 use ringdove_engine::membership::MembershipConfig;
 use ringdove_engine::node::UnreplicatedData;
 use ringdove_session::{CallUser, LoginError};
-use ringdove_store::{STREAM_BLOCK_LEN_DEFAULT, record};
+use ringdove_store::record;
 use std::cell::OnceCell;
 use std::io;
 use std::net::SocketAddr;
@@ -230,6 +230,7 @@ async fn start_node(config: NodeConfig, is_embedded: bool) -> Result<RunningNode
     engine
         .admin(Now::default())
         .set_host_name(config.advertise_resp_name.as_ref().map(|name| name.host.clone()));
+    engine.admin(Now::default()).edit_settings(&|own| *own = parameters::own_settings(&config));
     if let Some(file) = &config.acl_file {
         engine.admin(Now::default()).set_acl_file(file.users());
     }
@@ -249,9 +250,10 @@ async fn start_node(config: NodeConfig, is_embedded: bool) -> Result<RunningNode
         let worker: NodeCore = core.clone();
         core.threads().spawn(thread, move || worker.run_worker(thread, delivers_replies));
     }
+    let front = RespServer::start(core.clone(), mesh.clone(), config.clone(), resp);
     let mut tasks = vec![
         spawn_local(core.clone().run_worker(ThreadId::LINKS, delivers_replies)),
-        spawn_local(core.clone().run_flusher(mesh.clone())),
+        spawn_local(core.clone().run_flusher(mesh.clone(), front.clone())),
         spawn_local(core.clone().run_ticker(mesh.clone())),
         spawn_local(core.budget().clone().run_ticker(core.tables())),
         spawn_local(core.clone().run_chunks()),
@@ -266,7 +268,6 @@ async fn start_node(config: NodeConfig, is_embedded: bool) -> Result<RunningNode
             config.redis_parameters.notify_keyspace_events.0,
         )),
     ];
-    let front = RespServer::start(core.clone(), mesh.clone(), config.clone(), resp);
     late.set(NodeLinks::new(core.clone(), mesh.clone(), log.clone(), front.clone(), clients));
     let certificates = Rc::new(Certificates::start(config.clone(), mesh.clone(), front.clone())?);
     tasks.push(spawn_local(certificates.clone().run()));
@@ -386,10 +387,9 @@ fn engine_config(config: &NodeConfig, threads: usize) -> EngineConfig {
             .unwrap_or(EngineConfig::default().level_after_us),
         mode: config.announce_mode,
         first_notifications: config.redis_parameters.notify_keyspace_events.0,
-        stream_block_len_max: config
-            .redis_parameters
-            .stream_node_max_entries
-            .unwrap_or(STREAM_BLOCK_LEN_DEFAULT),
+        stream_block_len_max: config.redis_parameters.stream_block_len_max(),
+        is_exposed: config.is_resp_exposed(),
+        has_secret: config.credentials.have_secret(),
         keeps_journal: config.data.is_some(),
         has_default_directory: config.is_data_default,
         syncs_only_copies: config.sync_mode() == SyncMode::Auto,
@@ -600,6 +600,9 @@ impl Links for LateLinks {
             Some(links) => links.accepts(hello),
             None => Err(Rejection("starting".to_owned())),
         }
+    }
+    fn refuses_built_in_secret(&self, hello: &Hello) -> bool {
+        self.0.get().is_none_or(|links| links.refuses_built_in_secret(hello))
     }
     fn is_joiner(&self, hello: &Hello) -> bool {
         self.0.get().is_some_and(|links| links.is_joiner(hello))

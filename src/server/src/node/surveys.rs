@@ -17,7 +17,7 @@ use tokio::time::Instant;
 pub(super) const PROBE_ANSWER: &[u8] = &[1];
 /// The beginning of a request that carries a member's findings. No request of Raft begins with its first byte.
 pub(super) const BULLETIN: &[u8] = &[0x85, 4];
-/// The beginning of a request that tells whether a member requires a password.
+/// The beginning of a request in which the previous release tells whether it requires a password. It repeats the request until it is answered.
 pub(super) const PASSWORD_STATE: &[u8] = &[0x85, 5];
 /// A probe has the timeout of a count. Clients ask for both when they connect, with short timeouts.
 const PROBE_TIMEOUT: Duration = Duration::from_micros(Inquiry::CountKeys.timeout_us());

@@ -167,7 +167,9 @@ async fn accept_node(shared: Rc<Shared>, opened: Opened, began_us: u64) {
         return;
     }
     let checked = shared.check_addresses(&hello, connection.remote_address()).await;
-    if let Err(Rejection(reason)) = checked.and_then(|()| handler.accepts(&hello)) {
+    if let Err(Rejection(reason)) =
+        checked.and(shared.check_secret(&connection, &hello)).and_then(|()| handler.accepts(&hello))
+    {
         shared.note_refusal(RefusalKind::Hello, connection.remote_address(), &reason);
         handshake::close(&connection, CloseCode::Refused, &reason);
         return;
@@ -191,6 +193,10 @@ async fn accept_client(shared: Rc<Shared>, opened: Opened) {
     };
     let Opened { connection, hello, login, mut send, recv, .. } = opened;
     let addr = connection.remote_address();
+    if let (None, Err(Rejection(reason))) = (&login, shared.check_secret(&connection, &hello)) {
+        shared.note_refusal(RefusalKind::Login, addr, &reason);
+        return handshake::close(&connection, CloseCode::Login, &reason);
+    }
     let user: Option<CallUser> = match login
         .map(|login| handler.log_in(&login, addr, &hello.name))
         .transpose()

@@ -164,6 +164,11 @@ pub trait Links {
     /// The reason, which is sent to the peer.
     fn accepts(&self, hello: &Hello) -> Result<(), Rejection>;
 
+    /// Whether the sender of this hello is refused if it has only the built-in secret, and no login.
+    fn refuses_built_in_secret(&self, _hello: &Hello) -> bool {
+        false
+    }
+
     /// Whether the node that sent this hello has yet to become a member.
     fn is_joiner(&self, hello: &Hello) -> bool {
         hello.incarnation.0 == 0
@@ -341,12 +346,14 @@ impl Mesh {
         self.0.is_strained.set(is_strained);
     }
 
-    /// Closes the links to nodes whose version is no longer compatible with the local node's cluster.
-    pub fn end_outdated(&self) {
+    /// Closes the links to nodes whose version or secret the local node's cluster no longer accepts.
+    pub fn end_refused(&self) {
         let Some(handler) = self.0.handler() else { return };
         for link in self.0.links() {
             if let Some(reason) = handler.outdated(&link.hello) {
                 handshake::close(&link.connection, CloseCode::Version, &reason);
+            } else if let Err(Rejection(reason)) = self.0.check_secret(&link.connection, &link.hello) {
+                handshake::close(&link.connection, CloseCode::Refused, &reason);
             }
         }
     }
@@ -761,7 +768,9 @@ impl Shared {
             return Err(DialError::Version(reason));
         }
         let checked = self.check_addresses(&hello, connection.remote_address()).await;
-        if let Err(Rejection(reason)) = checked.and_then(|()| handler.accepts(&hello)) {
+        if let Err(Rejection(reason)) =
+            checked.and(self.check_secret(&connection, &hello)).and_then(|()| handler.accepts(&hello))
+        {
             handshake::close(&connection, CloseCode::Refused, &reason);
             return Err(DialError::Refused(reason));
         }

@@ -17,7 +17,7 @@ pub enum UsersState {
     /// The node's partition table has the cluster's users, including those of the node's ACL file.
     #[default]
     Known,
-    /// The node is not in a cluster yet, or its ACL file has not been applied yet.
+    /// The node is not in a cluster yet, or its cluster has not recorded the node's settings and ACL file yet.
     Unknown {
         /// Whether the node is reading its data directory, or is waiting for the cluster of that directory.
         is_loading: bool,
@@ -61,17 +61,17 @@ pub(crate) struct Login {
 }
 
 impl Login {
-    /// Returns the login and its user, if `password` is right. `node_password` is the node's `requirepass`.
+    /// Returns the login and its user, if `password` is right. `node_password` is the node's own password.
     pub fn verify(
         name: &[u8],
         password: &[u8],
-        node_password: Option<&[u8]>,
+        node_password: Option<PasswordHash>,
         table: &Table,
         users: UsersState,
     ) -> Option<(Login, Arc<User>)> {
         let password: Option<PasswordHash> = Some(hash_password(password));
-        let user: Arc<User> = super::find_user(&table.catalog, name)
-            .filter(|user| user.admits(password, node_password.map(hash_password)))?;
+        let user: Arc<User> =
+            super::find_user(table, name, node_password).filter(|user| user.admits(password))?;
         let login: Login = Login { password, users, ..Login::default() }.renewed(&user.name, table);
         let verified = login.verified.filter(|_| users == UsersState::Known);
         Some((Login { seen: None, verified, ..login }, user))

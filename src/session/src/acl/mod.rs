@@ -24,14 +24,14 @@ pub(super) use login::{Login, Revoked, RunAs};
 
 use super::answer::{Answer, Context};
 use super::host::{Host, NodeInfo};
-use ringdove_commands::command::permissions::{
-    check_permission, hash_password, parse_rules, parse_user_name,
-};
+use ringdove_commands::command::permissions::{check_permission, parse_rules, parse_user_name};
 use ringdove_commands::command::{AclOp, CommandError, resolve, write_categories, write_category};
-use ringdove_core::acl::{DEFAULT_USER, NAME_BYTES_MAX, Rule, Selector, User};
-use ringdove_core::catalog::{Catalog, CatalogChange, CatalogRequest, Refusal, UserChange};
+use ringdove_core::acl::{DEFAULT_USER, NAME_BYTES_MAX, PasswordHash, Rule, Selector, User};
+use ringdove_core::catalog::{CatalogChange, CatalogRequest, Refusal, UserChange};
+use ringdove_core::ids::Level;
 use ringdove_core::number::parse_integer;
 use ringdove_core::resp::ReplyWriter;
+use ringdove_core::table::Table;
 use std::sync::Arc;
 
 /// The reason why ACL LOAD and ACL SAVE fail on a node without an ACL file.
@@ -55,16 +55,20 @@ pub(super) fn acl(
         (AclOp::DryRun, [name, command @ ..]) => dry_run(cx, name, command)?,
         (AclOp::GenPass, []) => generate_password(cx, 256)?,
         (AclOp::GenPass, [bits]) => generate_password(cx, integer(bits)?)?,
-        (AclOp::GetUser, [name]) => match find_user(&cx.host.table().catalog, name) {
-            Some(user) => write_user(&as_shown(&user, cx.host), &mut cx.reply),
+        (AclOp::GetUser, [name]) => match find_user(cx.host.table(), name, cx.host.password()) {
+            Some(user) => write_user(&user, &mut cx.reply),
             None => cx.reply.null(),
         },
-        (AclOp::List, _) => {
-            let users = all_users(&cx.host.table().catalog);
-            cx.reply.bulk_array(users.iter().map(|user| as_shown(user, cx.host).line()));
-        }
+        (AclOp::List, _) => cx.reply.bulk_array(all_users(cx.host).iter().map(|user| user.line())),
         (AclOp::Load, _) => {
-            let users = cx.host.load_acl_file().map_err(CommandError::err)?;
+            let mut users: Vec<Arc<User>> = cx.host.load_acl_file().map_err(CommandError::err)?;
+            // At level 7, the catalog would reset a default user that the file lacks, and might remove the last password.
+            if cx.host.table().level < Level::SHARED_SETTINGS
+                && let Some((_, default)) = cx.host.table().catalog.user(DEFAULT_USER)
+                && let Err(at) = users.binary_search_by(|user| user.name.as_str().cmp(DEFAULT_USER))
+            {
+                users.insert(at, default.clone());
+            }
             return change(UserChange::Load(users));
         }
         (AclOp::Log, []) => write_log(cx, LOG_COUNT),
@@ -74,14 +78,13 @@ pub(super) fn acl(
         }
         (AclOp::Log, [count]) => write_log(cx, integer(count)?),
         (AclOp::Save, _) => {
-            let users: Vec<_> = cx.host.table().catalog.users().map(|user| as_saved(user, cx.host)).collect();
+            let mut users: Vec<Arc<User>> = all_users(cx.host);
+            users.retain(|user| cx.host.table().catalog.user(&user.name).is_some());
             cx.host.save_acl_file(&users).map_err(CommandError::err)?;
             return change(UserChange::Saved(users));
         }
         (AclOp::SetUser, [name, rules @ ..]) => return set_user(name, rules, cx.host),
-        (AclOp::Users, _) => {
-            cx.reply.bulk_array(all_users(&cx.host.table().catalog).iter().map(|user| &user.name))
-        }
+        (AclOp::Users, _) => cx.reply.bulk_array(all_users(cx.host).iter().map(|user| &user.name)),
         (AclOp::WhoAmI, _) => cx.reply.bulk(cx.session.info.user.as_bytes()),
         _ => return Err(CommandError::Syntax),
     }
@@ -101,33 +104,21 @@ fn stored_name(name: &[u8]) -> Option<&str> {
     Some(name).filter(|name| name.len() <= NAME_BYTES_MAX).and_then(|name| std::str::from_utf8(name).ok())
 }
 
-/// The user of this name. The default user always exists.
-pub(super) fn find_user(catalog: &Catalog, name: &[u8]) -> Option<Arc<User>> {
-    let name = stored_name(name)?;
-    let entry = catalog.user(name).map(|(_, user)| user.clone());
-    entry.or_else(|| (name == DEFAULT_USER).then(|| Arc::new(User::initial(name))))
-}
-
-/// All users, ordered by name.
-fn all_users(catalog: &Catalog) -> Vec<Arc<User>> {
-    let mut users: Vec<_> = catalog.users().cloned().collect();
-    if let Err(at) = users.binary_search_by(|user| user.name.as_str().cmp(DEFAULT_USER)) {
-        users.insert(at, Arc::new(User::initial(DEFAULT_USER)));
+/// The user of this name, as it behaves at a node whose own password is `own`. The default user always exists.
+pub(super) fn find_user(table: &Table, name: &[u8], own: Option<PasswordHash>) -> Option<Arc<User>> {
+    match stored_name(name)? {
+        DEFAULT_USER => Some(table.default_user(own)),
+        name => table.catalog.user(name).map(|(_, user)| user.clone()),
     }
+}
+
+/// All users as they behave at this node, ordered by name.
+fn all_users(node: &impl NodeInfo) -> Vec<Arc<User>> {
+    let mut users: Vec<_> =
+        node.table().catalog.users().filter(|it| it.name != DEFAULT_USER).cloned().collect();
+    let at: usize = users.partition_point(|user| user.name.as_str() < DEFAULT_USER);
+    users.insert(at, node.table().default_user(node.password()));
     users
-}
-
-/// A user as it behaves at this node. The hash of the node's `requirepass` is left out.
-fn as_shown(user: &User, node: &impl NodeInfo) -> User {
-    User { needs_no_password: user.is_open(node.password().is_some()), ..user.clone() }
-}
-
-/// A user as it behaves at this node, in a form that an ACL file can express.
-fn as_saved(user: &User, node: &impl NodeInfo) -> Arc<User> {
-    let mut saved = User { uses_node_password: false, ..as_shown(user, node) };
-    let own = node.password().filter(|_| user.uses_node_password).map(hash_password);
-    saved.passwords.extend(own.filter(|hash| !user.passwords.contains(hash)));
-    Arc::new(saved)
 }
 
 fn change(change: UserChange) -> Result<Answer, CommandError> {
@@ -140,7 +131,7 @@ fn change(change: UserChange) -> Result<Answer, CommandError> {
 fn set_user(name: &[u8], words: &[&[u8]], node: &impl NodeInfo) -> Result<Answer, CommandError> {
     let name = parse_user_name(name).map_err(CommandError::err)?;
     let mut rules = parse_rules(words).map_err(|error| CommandError::err(error.reply()))?;
-    if let Some(own) = node.password().filter(|_| name == DEFAULT_USER).map(hash_password) {
+    if let Some(own) = node.password().filter(|_| name == DEFAULT_USER) {
         for rule in rules.iter_mut().filter(|rule| **rule == Rule::RemovePassword(own)) {
             *rule = Rule::RemoveNodePassword(own);
         }
@@ -160,7 +151,7 @@ fn dry_run(cx: &mut Context<'_, impl Host>, name: &[u8], args: &[&[u8]]) -> Resu
         let name = String::from_utf8_lossy(&name[..name.len().min(NAME_BYTES_MAX)]);
         CommandError::err(format_args!("{kind} '{name}' not found"))
     };
-    let user = find_user(&cx.host.table().catalog, name).ok_or_else(|| not_found("User", name))?;
+    let user = find_user(cx.host.table(), name, None).ok_or_else(|| not_found("User", name))?;
     let spec = resolve(args).map_err(|error| match error {
         CommandError::Arity(_) => error,
         _ => not_found("Command", args[0]),
@@ -207,23 +198,4 @@ fn write_selector(selector: &Selector, reply: &mut ReplyWriter<'_>) {
     reply.field("commands").bulk(&selector.commands_text());
     reply.field("keys").bulk(&selector.keys_text());
     reply.field("channels").bulk(&selector.channels_text());
-}
-
-/// Completes a successful CONFIG SET. If the default user has passwords of its own, a new `requirepass` replaces them
-/// on all nodes, as it does in Redis, and the reply waits for that.
-pub(super) fn after_config_set(cx: &mut Context<'_, impl Host>, answer: Answer, args: &[&[u8]]) -> Answer {
-    let default = cx.host.table().catalog.user(DEFAULT_USER);
-    let has_own = default.is_some_and(|(_, user)| !user.uses_node_password || !user.passwords.is_empty());
-    let rules = match args
-        .as_chunks::<2>()
-        .0
-        .iter()
-        .find(|pair| has_own && pair[0].eq_ignore_ascii_case(b"requirepass"))
-    {
-        Some([_, []]) => vec![Rule::NoPassword],
-        Some([_, password]) => vec![Rule::ResetPasswords, Rule::AddPassword(hash_password(password))],
-        _ => return answer,
-    };
-    cx.reply.out.clear();
-    Answer::Catalog(CatalogChange::Users(UserChange::Set(DEFAULT_USER.to_owned(), rules)))
 }

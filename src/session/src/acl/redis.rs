@@ -8,11 +8,12 @@ use crate::hooks::Hooks;
 use crate::state::{Access, Session};
 use crate::{Backend, Host, Telemetry, transaction};
 use bytes::Bytes;
-use ringdove_commands::command::permissions::{Denial, check_outer, check_permission, hash_password};
+use ringdove_commands::command::permissions::{Denial, check_outer, check_permission};
 use ringdove_commands::command::{CommandError, CommandSpec, Route, SessionOp, lookup, resolve};
 use ringdove_core::acl::{DEFAULT_USER, KeyAccess, User};
 use ringdove_core::mutants::Mutant;
 use ringdove_core::pubsub::{Kind, Registry};
+use std::sync::Arc;
 
 impl Session {
     /// Compares the login with the node's current users, and adopts the user's current permissions.
@@ -21,25 +22,26 @@ impl Session {
         self.hooks.set(Hooks::RESTRICTED, true);
         (self.login.seen, self.login.users) = (None, host.backend().users_state());
         let is_default: bool = self.info.user == DEFAULT_USER;
-        if self.login.users != UsersState::Known {
+        let is_stranger: bool = host.is_protected() && !self.info.remote.ip().is_loopback();
+        if let UsersState::Unknown { are_expected, .. } = &mut self.login.users {
+            *are_expected |= is_stranger && host.password().is_none();
             // Only the default user can be verified again later, and subscribers would receive messages meanwhile.
             let may_receive = host.table().incarnation.0 != 0 && self.is_listening();
             return if is_default && !may_receive { Ok(()) } else { Err(Revoked) };
         }
         let is_verified: bool = self.login.is_valid(&self.info.user, host.table());
-        match host.table().catalog.user(&self.info.user) {
-            _ if is_verified => {}
-            _ if !is_default => return Err(Revoked),
-            // Without an entry, the node's own password has decided.
-            None => {}
-            Some((_, user)) => match user.admits(self.login.password, host.password().map(hash_password)) {
+        if !is_verified {
+            let user: Arc<User> = host.table().default_user(host.password());
+            self.is_denied |= is_stranger && !user.is_guarded();
+            match user.admits(self.login.password) && !self.is_denied {
+                _ if !is_default => return Err(Revoked),
                 true if self.is_authenticated() => {}
                 true => self.access = Access::All,
                 false if self.is_listening() || self.transaction.is_some() || self.is_in_transaction() => {
                     return Err(Revoked);
                 }
                 false => self.access = Access::Unauthenticated,
-            },
+            }
         }
         let login: Login = self.login.renewed(&self.info.user, host.table());
         // A SELECT that was not checked against these users must not give access to another database.
@@ -55,7 +57,7 @@ impl Session {
             promote_subscriptions(login.restricted_user(), self.info.id.0, host.registry());
             crate::pubsub::update_access(self);
         }
-        self.hooks.set(Hooks::RESTRICTED, login.restricted.is_some());
+        self.hooks.set(Hooks::RESTRICTED, login.restricted.is_some() || self.is_denied);
         self.login = login;
         Ok(())
     }
@@ -82,10 +84,7 @@ impl Session {
 
     /// Whether AUTH without a user's name is pointless, because the default user accepts every password.
     pub(crate) fn is_default_open(&self, host: &impl Host) -> bool {
-        let has_password = host.password().is_some();
-        let default = host.table().catalog.user(DEFAULT_USER);
-        self.login.users == UsersState::Known
-            && default.map_or(!has_password, |(_, user)| user.is_open(has_password))
+        self.knows_users() && host.table().default_user(host.password()).is_open()
     }
 
     /// Makes `name` the client's user if `password` is right. Otherwise the client keeps its user.

@@ -131,6 +131,6 @@ fn credentials<'a>(op: Op, args: &[&'a [u8]]) -> Option<[&'a [u8]; 2]> {
 /// Whether the node's own settings accept a login. A login that they refuse may be valid in the cluster.
 fn is_known_to_node([user, password]: [&[u8]; 2], node: &impl NodeInfo) -> bool {
     user == DEFAULT_USER.as_bytes()
-        && (node.password().is_none_or(|own| hash_password(own) == hash_password(password))
+        && (node.password().is_none_or(|own| own == hash_password(password))
             || node.is_sentinel_password(password))
 }

@@ -485,9 +485,11 @@ fn acl_files_are_read_as_editors_save_them() {
 #[test]
 fn logs_show_denials_and_no_passwords() {
     let mut pair = Pair::new("+get");
+    let telemetry: std::rc::Rc<crate::Telemetry> = Default::default();
+    telemetry.set_slower_than_us(0);
+    pair.admin = pair.node.connect().on_thread(0, telemetry);
     pair.admin(
-        "CONFIG SET slowlog-log-slower-than 0 => +OK
-         ACL SETUSER v >hush => +OK
+        "ACL SETUSER v >hush => +OK
          ACL DRYRUN v AUTH hush => +OK
          ACL DRYRUN v ACL SETUSER v >hush => $58 User v has no permissions to run the 'acl|setuser' command",
     );

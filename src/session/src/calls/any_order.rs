@@ -144,9 +144,9 @@ impl Calls {
         self.is_observer
     }
 
-    /// Whether the client has logged in as a user.
+    /// Whether the client has logged in as a user, and is not trusted like the holder of a secret.
     pub fn has_user(&self) -> bool {
-        self.user.is_some()
+        self.user.as_ref().is_some_and(CallUser::is_limited)
     }
 
     /// Checks a request that the caller carries out itself, and that needs the permissions of this command.
@@ -167,7 +167,10 @@ impl Calls {
         table: &Table,
         guard: Guard<'_>,
     ) -> Result<(), CommandError> {
-        self.user.as_ref().map_or(Ok(()), |it| user::check(&it.login, spec, map, args, table, guard))
+        self.user
+            .as_ref()
+            .filter(|it| it.is_limited())
+            .map_or(Ok(()), |it| user::check(&it.login, spec, map, args, table, guard))
     }
 
     /// Examines the reply to a call that may have run a script.
@@ -283,7 +286,7 @@ impl Calls {
             |tag: &RequestTag| backend.partition_table().members.contains_key(&NodeId(tag.client.0));
         let exactly_once: Option<RequestTag> = exactly_once
             .map(|tag| tags::for_groups(tag, spec, args, backend.spread_of(map)))
-            .filter(|tag| !(tag.is_of_node() || (self.user.is_some() && is_member(tag))));
+            .filter(|tag| !(tag.is_of_node() || (self.has_user() && is_member(tag))));
         let user: Option<&RunAs> = self.user.as_ref().and_then(CallUser::restricted);
         if let Some(refused) = oversee(spec, args, backend, out) {
             return Ok(refused);

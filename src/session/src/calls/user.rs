@@ -1,7 +1,8 @@
 //! The user as whom a QUIC client has logged in.
 //!
 //! Unlike a Redis client, such a client logs in once, when it connects, and always with a password. It may do what a Redis
-//! client of the same user may do, and can never act as an observer.
+//! client of the same user may do, and cannot act as an observer. The exception is an *operator*: a holder of the built-in secret whose
+//! user may do everything. Such a client has no other way to prove itself, and is trusted like the holder of a real secret.
 
 use crate::acl::{BlockedCommand, Guard, Login, Revoked, RunAs, UsersState};
 use ringdove_commands::command::distributed::Request;
@@ -10,6 +11,7 @@ use ringdove_commands::command::{
     CatalogOp, CommandError, CommandSpec, Flags, Route, ScriptingOp, SessionOp,
 };
 use ringdove_commands::op::{ReplyBytes, append_error};
+use ringdove_core::acl::PasswordHash;
 use ringdove_core::hashed_map::HashedMap;
 use ringdove_core::ids::MapId;
 use ringdove_core::outcome::OpOutcome;
@@ -29,19 +31,20 @@ pub enum LoginError {
 pub struct CallUser {
     pub(super) name: String,
     pub(super) login: Login,
+    has_built_in_secret: bool,
     /// The calls that may wait for a key, by their numbers, each with its map.
     blocked: HashedMap<(MapId, BlockedCommand)>,
 }
 
 impl CallUser {
     /// Verifies a login. A user that needs no password is refused, because anyone who reaches the port could be that user.
-    /// `node_password` is the node's `requirepass`.
+    /// `node_password` is the node's own password.
     ///
     /// # Errors
     /// See [`LoginError`].
     pub fn log_in(
         (name, password): (&str, &[u8]),
-        node_password: Option<&[u8]>,
+        node_password: Option<PasswordHash>,
         table: &Table,
         users: UsersState,
         guard: Guard<'_>,
@@ -50,14 +53,28 @@ impl CallUser {
             return Err(LoginError::TooEarly);
         }
         match Login::verify(name.as_bytes(), password, node_password, table, users) {
-            Some((login, user)) if !user.is_open(node_password.is_some()) => {
-                Ok(CallUser { name: name.to_owned(), login, blocked: HashedMap::default() })
-            }
+            Some((login, user)) if !user.is_open() => Ok(CallUser {
+                name: name.to_owned(),
+                login,
+                has_built_in_secret: false,
+                blocked: HashedMap::default(),
+            }),
             _ => {
                 guard.refuse_login("auth", name.as_bytes());
                 Err(LoginError::Refused)
             }
         }
+    }
+
+    /// Notes whether the client has presented the built-in secret.
+    #[must_use]
+    pub fn with_built_in_secret(self, has_built_in_secret: bool) -> CallUser {
+        CallUser { has_built_in_secret, ..self }
+    }
+
+    /// Whether the client may do less than the holder of a secret.
+    pub(super) fn is_limited(&self) -> bool {
+        !self.has_built_in_secret || self.login.restricted.is_some()
     }
 
     /// The user whose permissions limit the client's scripts, unless the user may do everything.

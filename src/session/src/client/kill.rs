@@ -61,7 +61,7 @@ fn parse(args: &[&[u8]], host: &impl Host) -> Result<(KillFilter, bool), Command
                 if host.table().incarnation.0 == 0 {
                     return Err(CommandError::Text(NO_CLUSTER.to_owned()));
                 }
-                if find_user(&host.table().catalog, value).is_none() {
+                if find_user(host.table(), value, None).is_none() {
                     return Err(CommandError::err(format_args!("No such user '{user}'")));
                 }
                 filter.user = Some(user);

@@ -1,139 +1,102 @@
-//! The parameters that CONFIG REWRITE stores in the catalog for the whole cluster.
-//!
-//! A node takes each parameter from its own settings (a flag, a variable or the file), or else from the catalog, or
-//! else from the default. CONFIG SET overrides that value until the node restarts or the stored value changes.
+//! CONFIG REWRITE, STORED and UNSET, which concern the values that outlast a restart.
 
-use super::{EVENTS, SURVIVAL, apply, visit_all};
+use super::own::is_of_machine;
+use super::{HOLD_LEVEL, OwnSettings, canonical_name, visit_all};
 use crate::answer::{Answer, Context};
-use crate::{Host, NodeInfo, Telemetry};
+use crate::{Host, NodeInfo};
 use ringdove_commands::command::CommandError;
 use ringdove_core::acl::DEFAULT_USER;
+use ringdove_core::catalog::shared::{ACL_FILE, EVENTS, PASSWORD, SURVIVAL, SettingsChange, Value, Values};
 use ringdove_core::catalog::{Catalog, CatalogChange};
+use ringdove_core::ids::Level;
 use ringdove_core::resp::ReplyWriter;
-use std::collections::{BTreeMap, BTreeSet};
+use ringdove_core::table::Table;
 
-/// Parameters that are never stored, because the partition table holds them already, because they follow from another
-/// parameter, or because they only make sense for one node.
-const UNSTORED: [&str; 6] = ["replicas", "min-copies", EVENTS, SURVIVAL, "cluster-enabled", "hold-level"];
-
-/// Values by the names of their parameters.
-type Values = BTreeMap<String, String>;
-
-fn current(telemetry: &Telemetry, node_info: &impl NodeInfo) -> Values {
-    let mut values = Values::new();
-    visit_all(telemetry, node_info, &mut |name, value| {
-        // A derived limit belongs to one machine, and may change without CONFIG SET.
-        let value: &str =
-            if name == "maxmemory" && node_info.has_default_memory_limit() { "default" } else { value };
-        if !UNSTORED.contains(&name) {
-            values.insert(name.to_owned(), value.to_owned());
-        }
-    });
-    values
-}
-
-/// What a node must remember to follow the stored parameters.
-#[derive(Clone, Debug, Default)]
-pub struct StoredParameters {
-    /// The values with which the node started.
-    initial: Values,
-    /// The parameters that the node's own settings determine.
-    pinned: BTreeSet<String>,
-    /// The stored values that the node has seen last.
-    seen: Values,
-}
-
-impl StoredParameters {
-    /// Records the values with which a node starts. Stored values never replace those of the `pinned` parameters.
-    pub fn begin(
-        pinned: BTreeSet<String>,
-        telemetry: &Telemetry,
-        node_info: &impl NodeInfo,
-    ) -> StoredParameters {
-        StoredParameters { initial: current(telemetry, node_info), pinned, seen: Values::new() }
-    }
-
-    /// Applies the stored values that have changed since the last call, and restores the initial value of each
-    /// parameter that is no longer stored. Returns the name, the value and the outcome of each such change.
-    pub fn follow(
-        &mut self,
-        telemetry: &Telemetry,
-        host: &mut impl Host,
-    ) -> Vec<(String, String, Result<(), String>)> {
-        let stored = host.table().catalog.parameters();
-        let stored: Values = stored.map(|(name, value)| (name.to_owned(), value.to_owned())).collect();
-        let before = std::mem::replace(&mut self.seen, stored);
-        let changed = self.initial.iter().filter(|(name, _)| before.get(*name) != self.seen.get(*name));
-        let changes: Vec<(&str, &str)> = changed
-            .filter(|(name, _)| !self.pinned.contains(*name))
-            .map(|(name, initial)| (name.as_str(), self.seen.get(name).unwrap_or(initial).as_str()))
-            .collect();
-        // Some values are only valid together. If the node refuses one of them, it still takes the others.
-        let is_applied = changes.is_empty() || apply(changes.clone(), telemetry, host).is_ok();
-        let outcomes = changes.into_iter().map(|(name, value)| {
-            let outcome =
-                if is_applied { Ok(()) } else { apply(vec![(name, value)], telemetry, host).map(drop) };
-            (name.to_owned(), value.to_owned(), outcome.map_err(|error| error.to_string()))
-        });
-        outcomes.collect()
-    }
-
-    /// The value that a parameter would have after a restart of the node.
-    fn after_restart(&self, name: &str) -> Option<&String> {
-        self.seen.get(name).filter(|_| !self.pinned.contains(name)).or(self.initial.get(name))
-    }
-}
-
-/// CONFIG REWRITE: stores the values that CONFIG SET has changed on this node.
+/// CONFIG REWRITE: succeeds only if a restart of this node would undo no CONFIG SET. At level 7, the command stores the values for that.
 pub(crate) fn rewrite(cx: &mut Context<'_, impl Host>) -> Result<Answer, CommandError> {
-    let default_user = cx.host.table().catalog.user(DEFAULT_USER);
-    if cx.host.has_temporary_password() && default_user.is_none_or(|(_, user)| user.uses_node_password) {
-        return Err(CommandError::err(
-            "CONFIG REWRITE stores no passwords, so a restart would undo CONFIG SET requirepass: nothing was stored. \
-             Put the password in the file that --require-pass-file names and send SIGHUP, or use ACL SETUSER",
-        ));
+    let (own, table): (OwnSettings, &Table) = (cx.host.own_settings(), cx.host.table());
+    let mut unsaved: Values = own.unsaved(&table.catalog);
+    if table.catalog.user(DEFAULT_USER).is_some_and(|(_, user)| !user.uses_node_password) {
+        unsaved.remove(PASSWORD);
     }
-    let parameters = cx.host.stored_parameters();
-    let mut changed = current(cx.telemetry, cx.host);
-    changed.retain(|name, value| parameters.after_restart(name).is_some_and(|later| later != value));
-    Ok(configure(&mut changed.into_iter().map(|(name, value)| (name, Some(value))), &mut cx.reply))
+    let is_lost = |name: &str| {
+        table.level >= Level::SHARED_SETTINGS || own.is_given(name) || [PASSWORD, HOLD_LEVEL].contains(&name)
+    };
+    let mut lost: Values = unsaved.clone().take_if(&is_lost);
+    let mut remedy: &str = "Put each value into this node's flags, variables or files";
+    if !cx.host.keeps_data() && table.live_members().nth(1).is_none() {
+        lost.extend(&differences(&own, table));
+        remedy = "This node has no data directory and no peer, so put each value into its flags, variables or files";
+    }
+    if !lost.is_empty() {
+        let names: Vec<&str> = lost.iter().map(|(name, _)| name).collect();
+        return Err(CommandError::err(format_args!(
+            "A restart would undo CONFIG SET {}, so nothing was stored. {remedy}",
+            names.join(", ")
+        )));
+    }
+    Ok(store(&mut unsaved.texts().map(|(name, text)| (name, Some(text))), &mut cx.reply))
 }
 
-/// CONFIG UNSET: removes stored values. Nodes return to their defaults.
-pub(crate) fn unset(cx: &mut Context<'_, impl Host>, names: &[&[u8]]) -> Result<Answer, CommandError> {
-    let (known, mut removed) = (current(cx.telemetry, cx.host), BTreeSet::new());
-    for name in names {
-        let name = super::canonical_name(name);
-        if cx.host.table().catalog.parameters().any(|(stored, _)| stored == name) {
-            removed.insert(name);
-        } else if !known.contains_key(&name) {
+/// The values in effect that differ from the node's flags and files.
+fn differences(own: &OwnSettings, table: &Table) -> Values {
+    let mut values: Values = own.in_effect(&table.catalog);
+    values.insert_text(SURVIVAL, table.settings.survival.as_str());
+    values.insert_text(EVENTS, &table.notifications.to_string());
+    if !own.is_given(ACL_FILE) {
+        let password = table.default_user(values.password()).passwords.last().copied();
+        values.insert(PASSWORD, Value::Password(password));
+    }
+    values.clone().take_if(&|name| values.get(name) != own.flags().get(name))
+}
+
+/// CONFIG UNSET: returns parameters to the values of the members' settings.
+pub(crate) fn unset(cx: &mut Context<'_, impl Host>, words: &[&[u8]]) -> Result<Answer, CommandError> {
+    let (own, table): (OwnSettings, &Table) = (cx.host.own_settings(), cx.host.table());
+    let shares: bool = table.level >= Level::SHARED_SETTINGS;
+    let mut known: Vec<String> = table.catalog.parameters().map(|(name, _)| name.to_owned()).collect();
+    visit_all(cx.telemetry, cx.host, &mut |name, _| known.push(name.to_owned()));
+    known.retain(|name| {
+        !["replicas", "min-copies", HOLD_LEVEL].contains(&&**name)
+            && (shares || ![EVENTS, SURVIVAL].contains(&&**name))
+    });
+    let (mut names, mut values) = (Vec::new(), Values::new());
+    for name in words.iter().map(|word| canonical_name(word)) {
+        if !known.contains(&name) {
             let name: String = name.chars().take(128).collect();
-            return Err(CommandError::err(format_args!(
-                "'{name}' is no parameter that CONFIG REWRITE stores"
-            )));
+            return Err(CommandError::err(format_args!("'{name}' is no parameter that the cluster stores")));
         }
+        let value: Option<&Value> = table.catalog.shared().agreed().get(&name).or(own.flags().get(&name));
+        value.filter(|_| !is_of_machine(&name)).into_iter().for_each(|it| values.insert(&name, it.clone()));
+        names.extend(Some(name).filter(|it| !names.contains(it)));
     }
-    Ok(configure(&mut removed.into_iter().map(|name| (name, None)), &mut cx.reply))
+    Ok(match shares {
+        true => Answer::Catalog(CatalogChange::Settings(SettingsChange::Unset(names, values))),
+        false => store(&mut names.iter().map(|name| (name.as_str(), None)), &mut cx.reply),
+    })
 }
 
-/// CONFIG STORED: the stored parameters and their values.
+/// CONFIG STORED: the parameters whose values differ from the members' last agreement.
 pub(crate) fn list(node_info: &impl NodeInfo, reply: &mut ReplyWriter<'_>) {
-    let catalog = &node_info.table().catalog;
-    reply.map(catalog.parameters().count());
-    for (name, value) in catalog.parameters() {
+    let catalog: &Catalog = &node_info.table().catalog;
+    let agreed: &Values = catalog.shared().agreed();
+    let stored = || catalog.parameters().filter(|&(name, text)| agreed.text(name) != Some(text));
+    reply.map(stored().count());
+    for (name, value) in stored() {
         reply.field(name).bulk(value.as_bytes());
     }
 }
 
-pub(super) fn configure(
-    changes: &mut dyn Iterator<Item = (String, Option<String>)>,
+/// Stores or removes parameters at level 7.
+pub(super) fn store(
+    changes: &mut dyn Iterator<Item = (&str, Option<&str>)>,
     reply: &mut ReplyWriter<'_>,
 ) -> Answer {
-    let changes: BTreeMap<_, _> =
-        changes.map(|(name, value)| (format!("{}{name}", Catalog::PARAMETER_PREFIX), value)).collect();
-    if changes.is_empty() {
+    let settings: std::collections::BTreeMap<String, Option<String>> =
+        changes.map(|(name, text)| (Catalog::setting_of_parameter(name), text.map(str::to_owned))).collect();
+    if settings.is_empty() {
         reply.ok();
         return Answer::Written;
     }
-    Answer::Catalog(CatalogChange::Configure(changes))
+    Answer::Catalog(CatalogChange::Configure(settings))
 }

@@ -126,7 +126,7 @@ impl Pipeline {
         wants_reply: bool,
         host: &mut impl Host,
     ) -> Result<bool, CommandError> {
-        if crate::sentinel::admits(&self.session, spec, host) {
+        if !self.session.is_denied && crate::sentinel::admits(&self.session, spec, host) {
             return Ok(false);
         }
         self.check_user(spec, args, host)?;

@@ -9,6 +9,11 @@ use ringdove_commands::command::{CommandError, CommandSpec};
 /// A client that has gone, and whose connection to a restarting node is older than this, may have timed out.
 const GIVEN_UP_US: u64 = 500_000;
 
+const DENIED: &str = "DENIED ringdove is running in protected mode: the user `default` needs no password, so only clients on \
+                      the loopback interface are served. Give every node a password with --require-pass-file, or run `CONFIG \
+                      SET requirepass PASSWORD` on a node's machine. If no stranger can reach this port, you can instead start \
+                      every node with `--protected-mode no`, or run `CONFIG SET protected-mode no`";
+
 impl Connection {
     /// Adopts the current permissions of the client's user. [`process`](Connection::process) does so itself. A driver
     /// must call this before it puts messages into the output, and must process every connection when the users change.
@@ -68,6 +73,10 @@ impl Pipeline {
         // left to the next `process`, because the keys of this input were hashed for the table without them.
         if self.session.knows_users() {
             self.follow_users(host);
+        }
+        if self.session.is_denied {
+            self.closing = true;
+            return Err(CommandError::Text(DENIED.to_owned()));
         }
         if self.closing {
             return Err(CommandError::Text(

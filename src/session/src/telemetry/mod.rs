@@ -22,7 +22,7 @@ use slow_log::logged_args_of_resp;
 pub(super) use slow_log::{PREFIX_BYTES_MAX, logged_args, prefix_of_args};
 pub use slow_log::{SlowCommand, SlowLog};
 use store::LocalStore;
-pub use store::{CallStats, Logs, SLOWER_THAN_US_DEFAULT, TelemetryStore};
+pub use store::{CallStats, Logs, SLOW_LEN_DEFAULT, SLOWER_THAN_US_DEFAULT, TelemetryStore};
 pub use waits::Waits;
 
 use crate::host::ClientInfo;

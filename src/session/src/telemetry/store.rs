@@ -8,6 +8,8 @@ use std::fmt::Debug;
 
 /// Redis's default for the minimum duration of commands in the slow log, in microseconds.
 pub const SLOWER_THAN_US_DEFAULT: i64 = 10_000;
+/// The default length of the slow log, as in Redis.
+pub const SLOW_LEN_DEFAULT: usize = 128;
 
 /// The calls and errors of the commands of one thread.
 #[derive(Debug, Default)]
@@ -27,11 +29,10 @@ pub struct Logs {
 }
 
 impl Default for Logs {
-    /// Keeps 128 slow commands, as Redis does.
     fn default() -> Logs {
         Logs {
             slow: SlowLog::default(),
-            slow_len_max: 128,
+            slow_len_max: SLOW_LEN_DEFAULT,
             acl: AclLog::default(),
             exceeded: ExceededLimits::default(),
         }

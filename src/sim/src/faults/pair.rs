@@ -57,7 +57,7 @@ impl Faults {
                     Survival::Takeover
                 };
                 tracing::info!(at_us = now_us, ?rule, "fault: another rule for failures");
-                cluster.input(live[0], |engine, now| engine.admin(now).set_survival(rule));
+                cluster.request_survival(live[0], rule);
                 self.calm_from_us = now_us + super::NOTICED_US;
             }
             _ => {}

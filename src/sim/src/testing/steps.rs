@@ -6,6 +6,7 @@ use super::{SECOND_US, call, is_complete, node_spec, whole};
 use crate::checks::unsettled;
 use crate::cluster::{Cluster, NodeSpec, Step};
 use crate::faults::sever;
+use ringdove_core::catalog::shared::{SURVIVAL, Values};
 use ringdove_core::ids::NodeId;
 use ringdove_core::table::Survival;
 
@@ -21,10 +22,17 @@ impl Cluster {
     #[track_caller]
     pub fn set_survival(&mut self, rule: Survival) {
         let live: Vec<NodeId> = self.live();
-        assert!(self.input(live[0], |engine, now| engine.admin(now).set_survival(rule)));
+        assert!(self.request_survival(live[0], rule));
         let has_rule =
             |cluster: &Cluster| live.iter().all(|&it| cluster.engine(it).table().settings.survival == rule);
         assert!(self.run_until(5 * SECOND_US, has_rule));
+    }
+
+    /// Asks `node` for another rule for failures. Returns false if the node cannot request that now.
+    pub fn request_survival(&mut self, node: NodeId, rule: Survival) -> bool {
+        let mut values = Values::new();
+        values.insert_text(SURVIVAL, rule.as_str());
+        self.input(node, |engine, now| engine.admin(now).share(values))
     }
 
     /// Starts a node with its [`node_spec`] on each of these machines.

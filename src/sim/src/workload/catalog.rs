@@ -9,6 +9,8 @@
 mod exclusions;
 mod users;
 
+pub(crate) use users::give_flags;
+
 use super::violation;
 use crate::cases::Checker;
 use crate::checks::Violation;

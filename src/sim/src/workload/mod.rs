@@ -79,6 +79,7 @@ use crate::random::Random;
 use answer::Reply;
 use bytes::Bytes;
 use catalog::CatalogWorkload;
+pub(crate) use catalog::give_flags;
 use counters::Counter;
 use expiring_keys::ExpiringKey;
 use front_ends::{FrontEnds, Transport};

@@ -3,14 +3,15 @@
 use super::answer::Reply;
 use super::tracked_engine::TrackedEngine;
 use ringdove_commands::op::ReplyBytes;
+use ringdove_core::acl::PasswordHash;
+use ringdove_core::catalog::shared::Values;
 use ringdove_core::ids::{NodeId, PartitionId};
 use ringdove_core::pubsub::{Publication, Registry};
 use ringdove_core::resp::{self, ReplyLimits};
 use ringdove_core::table::Table;
 use ringdove_core::time::Now;
-use ringdove_session::{
-    Backend, ConfigSetError, Connection, ConnectionId, ConnectionLimits, Host, NodeInfo, OpId,
-};
+use ringdove_session::ConfigSetError;
+use ringdove_session::{Backend, Connection, ConnectionId, ConnectionLimits, Host, NodeInfo, OpId};
 use std::collections::VecDeque;
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -116,8 +117,8 @@ impl NodeInfo for Node<'_> {
     fn table(&self) -> &Table {
         self.1.as_ref().unwrap_or(self.0.sink.engine.table())
     }
-    fn password(&self) -> Option<&[u8]> {
-        None
+    fn password(&self) -> Option<PasswordHash> {
+        self.0.sink.engine.config().password
     }
 }
 
@@ -137,8 +138,10 @@ impl Host for Node<'_> {
     fn redirect(&self, _: PartitionId) -> Option<SocketAddr> {
         None
     }
-    fn config_set(&mut self, _: &[(&str, &str)]) -> Result<(), (usize, ConfigSetError)> {
-        Err((0, ConfigSetError::Immutable))
+    fn check_parameters(&self, parameters: &[(&str, &str)]) -> Result<Values, (usize, ConfigSetError)> {
+        let mut values = Values::new();
+        parameters.iter().for_each(|(name, text)| values.insert_text(name, text));
+        Ok(values)
     }
     fn reset_stats(&mut self) {}
     fn kill(&mut self, _: ConnectionId) {}

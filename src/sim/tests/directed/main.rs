@@ -78,6 +78,7 @@ mod reuse;
 mod round_trips;
 mod script;
 mod script_jobs;
+mod shared_settings;
 mod sharing;
 mod shortfalls;
 mod simulator;

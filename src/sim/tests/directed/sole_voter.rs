@@ -168,5 +168,5 @@ fn the_rule_for_failures_is_fixed_while_the_previous_release_may_return() {
     cluster.level_max = Level::OLDEST;
     let nodes = cluster.start_machines(0..2);
     cluster.settle(30 * SECOND_US);
-    assert!(!cluster.input(nodes[0], |engine, now| engine.admin(now).set_survival(Survival::Takeover)));
+    assert!(!cluster.request_survival(nodes[0], Survival::Takeover));
 }

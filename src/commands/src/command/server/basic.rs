@@ -120,11 +120,11 @@ const CONFIG: &[CommandSpec] = &[
     CommandSpec::session(S, "config|get", -3, ADMIN, Op::ConfigGet, "2.0.0", "Read the settings whose names fit glob patterns; returns names and values"),
     help("config|help", "5.0.0"),
     CommandSpec::session(S, "config|resetstat", 2, ADMIN, Op::ConfigResetStat, "2.0.0", "Start this node's counters again from zero").logged(),
-    CommandSpec::session(S, "config|rewrite", 2, ADMIN, Op::ConfigRewrite, "2.8.0", "Store the parameters that were changed on this node for the whole cluster").logged(),
-    CommandSpec::session(S, "config|set", -4, ADMIN, Op::ConfigSet, "2.0.0", "Change settings while the node runs").logged()
+    CommandSpec::session(S, "config|rewrite", 2, ADMIN, Op::ConfigRewrite, "2.8.0", "Check that a restart of this node would undo no CONFIG SET").logged(),
+    CommandSpec::session(S, "config|set", -4, ADMIN, Op::ConfigSet, "2.0.0", "Change parameters for the whole cluster, or those of one machine for this node").logged()
         .with_secrets(secrets::config_set),
-    CommandSpec::session(S, "config|stored", 2, ADMIN, Op::ConfigStored, "0.2.0", "List the parameters that CONFIG REWRITE has stored for the whole cluster"),
-    CommandSpec::session(S, "config|unset", -3, ADMIN, Op::ConfigUnset, "0.2.0", "Remove parameters that CONFIG REWRITE has stored").logged(),
+    CommandSpec::session(S, "config|stored", 2, ADMIN, Op::ConfigStored, "0.2.0", "List the cluster's parameters that differ from the members' settings"),
+    CommandSpec::session(S, "config|unset", -3, ADMIN, Op::ConfigUnset, "0.2.0", "Return parameters to the values of the members' settings").logged(),
 ];
 
 #[rustfmt::skip] // One row per line.

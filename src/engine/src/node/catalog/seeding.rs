@@ -33,6 +33,11 @@ impl Seeding {
         self.applied_in == Some(table.incarnation)
     }
 
+    /// The users, ordered by name.
+    pub(super) fn users(&self) -> &[Arc<User>] {
+        &self.users
+    }
+
     /// Whether the file defines this user in the same way.
     pub(super) fn defines(&self, stored: &Arc<User>) -> bool {
         self.users
@@ -50,21 +55,31 @@ impl Seeding {
             return;
         }
         self.applied_in = Some(table.incarnation);
-        let is_same = |stored: &Arc<User>| self.defines(stored);
-        if table.catalog.users().count() == self.users.len() && table.catalog.users().all(is_same) {
+    }
+
+    /// Logs how the users of `table` compare with the file, when the node begins to serve.
+    pub(super) fn log_state(&self, table: &Table, is_guarded: bool) {
+        let stored =
+            || table.catalog.users().filter(|it| it.name != DEFAULT_USER || self.default_user().is_some());
+        if stored().count() == self.users.len() && stored().all(|user| self.defines(user)) {
             tracing::info!(users = self.users.len(), "the cluster has the users of the ACL file");
         } else {
             tracing::warn!(
-                "the cluster's users differ from the ACL file, and the cluster's users apply: run ACL LOAD to replace \
-                 them with those of the file, or ACL SAVE to update the file"
+                "the cluster's users differ from the ACL file, and the cluster's users apply. An edited file applies once all \
+                 members have started with it. ACL LOAD applies the file now, and ACL SAVE updates the file"
             );
         }
-        if table.catalog.user(DEFAULT_USER).is_none() {
+        if table.catalog.user(DEFAULT_USER).is_none() && !is_guarded {
             tracing::warn!(
                 "the ACL file does not define the user `default`, who may therefore run every command: add the line \
                  `user default off` unless that is intended"
             );
         }
+    }
+
+    /// The user `default`, if the file defines it.
+    pub(super) fn default_user(&self) -> Option<&Arc<User>> {
+        self.users.iter().find(|user| user.name == DEFAULT_USER)
     }
 
     /// Returns the change that applies the file, if an attempt is due.
@@ -76,7 +91,7 @@ impl Seeding {
         }
         self.repeat_at_us = view.now.mono_us + REPEAT_US;
         let change = CatalogChange::Users(UserChange::Seed(self.users.clone()));
-        if let Err(refusal) = table.catalog.satisfied_since(&change) {
+        if let Err(refusal) = table.satisfied_since(view.me, &change) {
             self.repeat_at_us += 60 * REPEAT_US;
             tracing::error!(%refusal, "the ACL file cannot be applied, so this node refuses Redis clients");
             return None;

@@ -2,7 +2,7 @@
 
 use super::cluster::listed;
 use super::{Findings, Kind};
-use crate::admin_http::{ClusterStatus, MemberView, SetupView, Standing};
+use crate::admin_http::{ClusterStatus, DisagreementView, MemberView, SetupView, Standing};
 use crate::config::ByteSize;
 use ringdove_core::sort;
 
@@ -60,8 +60,12 @@ fn credentials(setup: &SetupView, name: &str, findings: &mut Findings<'_>) {
         findings.add(
             Kind::QuicPortOpen,
             format!("{name} has no secret, so its QUIC port admits every local program without a password"),
-            "Passwords and users protect only the Redis port. Give all nodes --secret-file or --certs.",
+            "The permissions of a user `default` without a password apply only to Redis clients. Give all nodes --secret-file or --certs.",
         );
+    }
+    if let Some(step) = &setup.missing_step {
+        let summary = format!("{name} holds the level, because it {}", step.problem);
+        findings.add(Kind::UpgradeStepMissing, summary, &format!("{}.", step.remedy));
     }
     match &setup.members_with_previous_secret[..] {
         [] if !setup.accepts_previous_secret => {}
@@ -86,6 +90,15 @@ pub(super) fn of_cluster(status: &ClusterStatus, findings: &mut Findings<'_>) {
             Kind::PasswordsDiffer,
             format!("Redis clients need a password at {}, but none at {}", listed(with), listed(without)),
             "Every node serves all keys. Give all nodes the same --require-pass-file.",
+        );
+    }
+    for DisagreementView { setting, members } in &status.setup.disagreements {
+        let values: Vec<String> =
+            members.iter().map(|(value, names)| format!("{value} at {}", listed(names))).collect();
+        findings.add(
+            Kind::SettingsDiffer,
+            format!("the members' settings disagree on {setting}: {}", values.join("; ")),
+            "A changed flag or file applies only once all members have it. Finish the deployment, or correct the members that differ.",
         );
     }
     // A joiner is admitted while the other node at its address is silent.

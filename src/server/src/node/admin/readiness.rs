@@ -5,6 +5,7 @@ use ringdove_core::ids::Incarnation;
 use ringdove_core::table::MemberStatus;
 use ringdove_engine::controller::pending_voters;
 use ringdove_engine::interface::EngineView;
+use ringdove_engine::node::UpgradeStep;
 
 /// The number of replicas that this node has yet to receive since it entered its cluster. `was_caught_up` identifies the
 /// cluster in which there were last none; later moves of replicas don't count.
@@ -39,7 +40,7 @@ pub(super) fn readiness(engine: EngineView<'_>, was_ready: &mut Incarnation) -> 
         }
         Some(_) if let Some(reason) = engine.waits_for() => reasons.push(reason.to_string()),
         Some(_) if engine.users_state() != ringdove_session::UsersState::Known => {
-            reasons.push("the users of the ACL file are not in the cluster yet".to_owned());
+            reasons.push("the cluster has not recorded this node's settings and ACL file yet".to_owned());
         }
         Some(_) if *was_ready != table.incarnation && engine.awaits_host_name() => {
             reasons.push("the cluster has not recorded this node's host name yet".to_owned());
@@ -54,6 +55,9 @@ pub(super) fn readiness(engine: EngineView<'_>, was_ready: &mut Incarnation) -> 
         }
         Some(_) => {}
     }
+    // A rollout stops at its first node. A missing secret needs a second rollout, which the first one has to precede.
+    let step = engine.missing_step().filter(|&step| step == UpgradeStep::Password);
+    reasons.extend(step.map(|step| format!("this node {step}. {}", step.remedy())));
     reasons.extend(engine.remedy().map(|remedy| remedy.to_string()));
     if reasons.is_empty() {
         *was_ready = table.incarnation;

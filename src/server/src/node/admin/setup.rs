@@ -1,46 +1,64 @@
 //! Collects the facts from which the findings about the set-up follow.
 
 use super::Sources;
-use crate::admin_http::{RefusedJoinerView, SetupView};
-use crate::node::password_states::Announcer;
+use crate::admin_http::{DisagreementView, RefusedJoinerView, SetupView, UpgradeStepView};
 use crate::process::Sampler;
 use crate::quic::{Mesh, RefusedJoiner};
-use ringdove_core::acl::{DEFAULT_USER, User};
+use ringdove_core::catalog::shared::{Disagreement, Value};
 use ringdove_core::ids::NodeId;
 use ringdove_core::small_map::SmallMap;
+use ringdove_core::table::Table;
+use ringdove_core::text::visible;
 use ringdove_engine::interface::EngineView;
+use ringdove_engine::node::UpgradeStep;
 use ringdove_session::UsersState;
 use std::net::SocketAddr;
 
 #[derive(Default)]
 pub(super) struct Setup {
     process: Sampler,
-    announcer: Announcer,
     /// Whether each linked peer uses the previous secret. A process keeps its secret, and the check verifies signatures.
     uses_previous_secret: SmallMap<NodeId, bool>,
 }
 
-/// What a Redis client may do at this node without a password.
-#[derive(Clone, Copy, PartialEq, Eq)]
-enum Anonymous {
-    Nothing,
-    Something,
-    Everything,
+/// Adds what the node knows about passwords and shared settings.
+fn describe_settings(engine: EngineView<'_>, accepts_built_in_secret: bool, view: &mut SetupView) {
+    let table: &Table = engine.table();
+    let shared = table.catalog.shared();
+    let step = |it: UpgradeStep| UpgradeStepView { problem: it.to_string(), remedy: it.remedy() };
+    view.missing_step = engine.missing_step().map(step);
+    view.disagreements = shared.disagreements(table).iter().map(|it| disagreement(table, it)).collect();
+    if engine.users_state() != UsersState::Known {
+        return;
+    }
+    let default = table.default_user(engine.config().password);
+    view.is_quic_open = accepts_built_in_secret && !default.is_guarded() && !default.is_unrestricted();
+    for member in table.live_members() {
+        let is_guarded: bool = match shared.declaration_of(member.node) {
+            _ if member.node == engine.me() => default.is_guarded(),
+            Some(declaration) => table.default_user(declaration.values.password()).is_guarded(),
+            None => continue,
+        };
+        let names =
+            if is_guarded { &mut view.members_with_password } else { &mut view.members_without_password };
+        names.push(member.name.clone());
+    }
 }
 
-impl Anonymous {
-    /// Returns `None` until the node knows its users.
-    fn at(engine: EngineView<'_>, has_password: bool) -> Option<Anonymous> {
-        let initial: User = User::initial(DEFAULT_USER);
-        let user: &User = engine.table().catalog.user(DEFAULT_USER).map_or(&initial, |(_, user)| user);
-        (engine.users_state() == UsersState::Known).then_some(
-            match user.is_enabled && user.is_open(has_password) {
-                false => Anonymous::Nothing,
-                true if user.is_unrestricted() => Anonymous::Everything,
-                true => Anonymous::Something,
-            },
-        )
-    }
+fn disagreement(table: &Table, Disagreement { name, values }: &Disagreement<'_>) -> DisagreementView {
+    let mut files: usize = 0;
+    let mut describe = |(value, nodes): &(&Value, Vec<NodeId>)| {
+        let value: String = match value {
+            Value::Text(text) => format!("'{}'", visible(text)),
+            Value::Password(None) | Value::AclFile(None) => "no file".to_owned(),
+            _ => {
+                files += 1;
+                format!("file {files}")
+            }
+        };
+        (value, nodes.iter().map(|&node| table.name_of(node).to_owned()).collect())
+    };
+    DisagreementView { setting: (*name).to_owned(), members: values.iter().map(&mut describe).collect() }
 }
 
 impl Setup {
@@ -49,14 +67,8 @@ impl Setup {
         self.process.usage().resident_bytes
     }
 
-    /// Returns the current facts, and tells the other members whether this node requires a password.
-    pub(super) fn update(&mut self, Sources { core, front, mesh, .. }: &Sources) -> SetupView {
-        let has_password: bool = front.has_password();
-        let anonymous: Option<Anonymous> = core.inspect(|engine, _| Anonymous::at(engine, has_password));
-        let requires_password: Option<bool> = anonymous.map(|it| it == Anonymous::Nothing);
-        if let Some(requires_password) = requires_password {
-            self.announcer.announce(core, mesh, requires_password);
-        }
+    /// Returns the current facts.
+    pub(super) fn update(&mut self, Sources { core, mesh, .. }: &Sources) -> SetupView {
         self.follow_secrets(mesh);
         let joiner = |it: RefusedJoiner| RefusedJoinerView {
             name: it.name,
@@ -64,8 +76,6 @@ impl Setup {
             advertised: it.advertised.to_string(),
         };
         let mut view = SetupView {
-            is_quic_open: mesh.accepts_built_in_secret()
-                && anonymous.is_some_and(|it| it != Anonymous::Everything),
             accepts_previous_secret: mesh.accepts_previous_secret(),
             taken_address: mesh.is_address_taken().then(|| mesh.advertised_addr().to_string()),
             refused_joiners: mesh.refused_joiners().into_iter().map(joiner).collect(),
@@ -76,12 +86,7 @@ impl Setup {
         core.inspect(|engine, _| {
             view.exceeded_default_bytes = ringdove_engine::interface::exceeded_memory_limit(engine);
             let table = engine.table();
-            let own: Option<(NodeId, bool)> = requires_password.map(|state| (engine.me(), state));
-            for (node, state) in own.into_iter().chain(core.0.password_states.of_members(engine)) {
-                let names =
-                    if state { &mut view.members_with_password } else { &mut view.members_without_password };
-                names.extend(table.members.get(&node).map(|member| member.name.clone()));
-            }
+            describe_settings(engine, mesh.accepts_built_in_secret(), &mut view);
             let behind =
                 table.live_members().filter(|it| self.uses_previous_secret.get(&it.node) == Some(&true));
             view.members_with_previous_secret = behind.map(|member| member.name.clone()).collect();

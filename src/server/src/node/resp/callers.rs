@@ -30,14 +30,12 @@ pub struct Caller {
 impl RespServer {
     /// Verifies the login of the QUIC client with this address and name.
     pub fn log_in(&self, login: &Login, remote: SocketAddr, name: &str) -> Result<CallUser, LoginError> {
-        let (client, telemetry, password) =
-            (self.describe_caller(0, remote, name), self.statistics(), self.password.latest());
-        let password: Option<&[u8]> = password.get().as_ref().map(|password| password.expose());
+        let (client, telemetry) = (self.describe_caller(0, remote, name), self.statistics());
         self.core.inspect(|engine, now| {
             let guard = Guard::new(&client, &telemetry, now);
             CallUser::log_in(
                 (&login.user, &login.password),
-                password,
+                engine.config().password,
                 engine.table(),
                 engine.users_state(),
                 guard,

@@ -95,8 +95,7 @@ impl RespThread {
         let sink = Arc::new(RespSink::default());
         let number = self.server.core.open_sink(sink.clone());
         let woken: Arc<RespSink> = sink.clone();
-        let password = self.server.password.latest();
-        let password = password.get().as_ref().map(|password| password.expose());
+        let password = self.server.core.summary().get().config().password;
         let mut connection =
             Connection::new(ConnectionId(number), remote, self.server.local, now, password, limits);
         let (account, meter) = self.server.core.budget().open(move || woken.wake.notify());

@@ -3,26 +3,24 @@
 
 use super::sink::RespSink;
 use super::{EngineCounts, RespServer, RespThread, tasks};
-use crate::config::{Password, ServerMode};
-use crate::handoff::Cached;
+use crate::config::{ServerMode, tuning};
 use crate::node::access::Access;
-use crate::node::{ReplySink, data_directory, maps, parameters, raft_tasks};
+use crate::node::parameters::yes_or_no;
+use crate::node::{ReplySink, data_directory, maps, raft_tasks};
 use crate::scheduler;
 use ringdove_client::error::Error;
 use ringdove_commands::op::ReplyBytes;
-use ringdove_core::acl::User;
+use ringdove_core::acl::{PasswordHash, User};
+use ringdove_core::catalog::shared::{EVENTS, PROTECTED_MODE, SURVIVAL, Values};
 use ringdove_core::database::DATABASES;
-use ringdove_core::ids::{Level, MapId, NodeId, PartitionId};
-use ringdove_core::notifications::Classes;
+use ringdove_core::ids::{MapId, NodeId, PartitionId};
 use ringdove_core::pubsub::{Kind, Publication, Registry};
-use ringdove_core::table::{ClusterSettings, Survival, Table};
+use ringdove_core::table::Table;
 use ringdove_core::time::Now;
-use ringdove_engine::config::EngineConfig;
-use ringdove_engine::interface::Admin;
 use ringdove_session::sentinel::Condition;
 use ringdove_session::{
-    Backend, ClientInfo, ConfigSetError, ConnectionId, EVENTS, Host, KeyCounts, LinkInfo, LocalReplica,
-    NodeInfo, NodeTask, OpId, STREAM_BLOCK_LEN, SURVIVAL, Stats, StoredParameters, has_port,
+    Backend, ClientInfo, ConfigSetError, ConnectionId, Host, KeyCounts, LinkInfo, LocalReplica, NodeInfo,
+    NodeTask, OpId, OwnSettings, STREAM_BLOCK_LEN, Stats, has_port,
 };
 use std::net::SocketAddr;
 use std::ops::RangeInclusive;
@@ -38,55 +36,12 @@ pub(super) struct RespHost<'a> {
     pub(super) front: &'a RespServer,
     pub(super) thread: &'a RespThread,
     pub(super) access: Access<'a>,
-    pub(super) password: &'a mut Cached<Option<Password>>,
 }
 
 impl RespHost<'_> {
     /// The sink of the current connection.
     fn own_sink(&self) -> Option<Arc<RespSink>> {
         self.thread.clients.borrow().get(&self.access.sink()).map(|client| client.sink.clone())
-    }
-
-    /// The cluster's settings. If the node is not in a cluster yet, returns the settings with which it would form one.
-    fn cluster_settings(&self) -> ClusterSettings {
-        match self.access.table().incarnation.0 {
-            0 => self.front.config.lock().cluster,
-            _ => self.access.engine().view().settings(),
-        }
-    }
-}
-
-impl RespHost<'_> {
-    /// Handles a `CONFIG SET` whose parameter at index `at` belongs to the partition table from `level` on. `request` asks for that
-    /// change, once the other parameters are set.
-    fn config_set_in_table(
-        &mut self,
-        parameters: &[(&str, &str)],
-        at: usize,
-        level: Level,
-        request: &dyn Fn(&mut Admin<'_>) -> bool,
-    ) -> Result<(), (usize, ConfigSetError)> {
-        if self.access.table().incarnation.0 == 0 || self.access.table().level < level {
-            return Err((at, self.cannot_decide(level)));
-        }
-        let others = [&parameters[..at], &parameters[at + 1..]].concat();
-        self.config_set(&others).map_err(|(index, refusal)| (index + usize::from(index >= at), refusal))?;
-        match self.access.with(|engine, now| request(&mut engine.admin(now))) {
-            true => Ok(()),
-            false => Err((at, self.cannot_decide(level))),
-        }
-    }
-
-    /// The error for a cluster-wide setting that can't be changed at the moment.
-    fn cannot_decide(&self, level: Level) -> ConfigSetError {
-        let reason = match self.access.table().incarnation.0 {
-            0 => "this node is not in a cluster yet: nothing was changed",
-            _ if self.access.table().level < level => {
-                "not all members support this setting yet: nothing was changed (see `ringdove status`)"
-            }
-            _ => "no majority of the members answers: nothing was changed",
-        };
-        ConfigSetError::Invalid(reason.to_owned())
     }
 }
 
@@ -170,19 +125,18 @@ impl NodeInfo for RespHost<'_> {
         self.access.engine().view().key_counts()
     }
 
-    fn has_default_memory_limit(&self) -> bool {
-        self.front.config.lock().has_default_memory_limit()
+    fn password(&self) -> Option<PasswordHash> {
+        self.access.summary().config().password
     }
 
-    fn password(&self) -> Option<&[u8]> {
-        self.password.get().as_ref().map(|password| password.expose())
+    fn is_protected(&self) -> bool {
+        self.access.summary().config().is_protected
     }
 
     fn config(&self, visit: &mut dyn FnMut(&str, &str)) {
         let config = self.access.summary().config();
-        let (node, tuning) = (self.front.config.lock().clone(), self.front.tuning.lock().clone());
+        let (node, applied) = (self.front.config.lock().clone(), self.front.applied.lock().clone());
         let limits = node.limits;
-        let yes_or_no = |is_on: bool| if is_on { "yes" } else { "no" };
         visit("maxmemory", &config.bytes_max.to_string());
         visit("maxmemory-policy", config.eviction.as_str());
         visit("maxclients", &self.front.clients_max.to_string());
@@ -197,7 +151,8 @@ impl NodeInfo for RespHost<'_> {
         let socket = node.unix_socket.as_ref();
         visit("unixsocket", &socket.map(|socket| socket.path.to_string_lossy()).unwrap_or_default());
         visit("unixsocketperm", &format!("{:o}", socket.map_or(0, |socket| socket.mode.0)));
-        tuning.visit(visit);
+        tuning::visit(&applied, visit);
+        visit(PROTECTED_MODE, yes_or_no(config.is_protected));
         visit("save", "");
         visit("appendonly", yes_or_no(config.keeps_journal));
         if let Some(data) = &node.data {
@@ -318,12 +273,8 @@ impl NodeInfo for RespHost<'_> {
         self.front.core.keeps_data()
     }
 
-    fn has_temporary_password(&self) -> bool {
-        self.front.has_temporary_password.load(Relaxed)
-    }
-
-    fn stored_parameters(&self) -> StoredParameters {
-        self.front.stored.lock().clone()
+    fn own_settings(&self) -> OwnSettings {
+        self.access.engine().view().own_settings().clone()
     }
 
     fn debug_allowed(&self) -> bool {
@@ -386,71 +337,12 @@ impl Host for RespHost<'_> {
             .map(|member| member.resp)
     }
 
-    fn config_set(&mut self, parameters: &[(&str, &str)]) -> Result<(), (usize, ConfigSetError)> {
-        let position = |wanted: &str| parameters.iter().position(|(name, _)| *name == wanted);
-        if let Some(at) = position(SURVIVAL) {
-            let rule: Survival =
-                parameters[at].1.parse().map_err(|reason| (at, ConfigSetError::Invalid(reason)))?;
-            let request = |admin: &mut Admin<'_>| admin.set_survival(rule);
-            return self.config_set_in_table(parameters, at, Level::CHANGEABLE_SURVIVAL, &request);
-        }
-        if let Some(at) = position(EVENTS) {
-            let Some(classes) = Classes::parse(parameters[at].1) else {
-                let reason = "Invalid event class character. Use 'Ag$lshzxeKEtmdn'.".to_owned();
-                return Err((at, ConfigSetError::Invalid(reason)));
-            };
-            let request = |admin: &mut Admin<'_>| admin.set_notifications(classes);
-            return self.config_set_in_table(parameters, at, Level::OLDEST, &request);
-        }
-        // CONFIG REWRITE would store this value for nodes that cannot read it.
-        if let Some(at) = position("maxmemory").filter(|&at| parameters[at].1.eq_ignore_ascii_case("default"))
-            && self.access.table().level < Level::DEFAULT_MEMORY_LIMIT
-        {
-            return Err((at, self.cannot_decide(Level::DEFAULT_MEMORY_LIMIT)));
-        }
-        // The node lock, which the access keeps from here on, serializes changes of the configuration.
-        self.access.with(|_, _| ());
-        let mut config = self.front.config.lock().clone();
-        let warnings = config.warnings();
-        config.cluster = self.cluster_settings();
-        let before = config.cluster;
-        let mut tuning = self.front.tuning.lock().clone();
-        parameters::change(&mut config, &mut tuning, parameters)?;
-        for warning in config.warnings().iter().filter(|warning| !warnings.contains(warning)) {
-            tracing::warn!("{warning}");
-        }
-        if config.cluster != before
-            && !self.access.with(|engine, now| engine.admin(now).set_replicas(config.cluster.copies()))
-        {
-            let of_copies = |(name, _): &(&str, &str)| matches!(*name, "replicas" | "min-copies");
-            let index = parameters.iter().position(of_copies).unwrap_or_default();
-            return Err((index, self.cannot_decide(Level::OLDEST)));
-        }
-        let change = |engine: &mut EngineConfig| {
-            engine.bytes_max = config.memory_bytes_max;
-            let machine_bytes = || engine.machine_bytes.or_else(crate::process::memory_max);
-            engine.machine_bytes = config.has_default_memory_limit().then(machine_bytes).flatten();
-            engine.eviction = config.eviction;
-            engine.mode = config.announce_mode;
-            if let Some(len) = parameters::stream_block_len(parameters) {
-                engine.stream_block_len_max = len;
-            }
-        };
-        self.access.with(|engine, now| engine.admin(now).configure(change));
-        if config.hold_level != self.access.summary().config().holds_level {
-            self.access.with(|engine, now| engine.admin(now).hold_level(config.hold_level));
-        }
-        self.front.redirect.store(config.resp_redirect, Relaxed);
-        self.front.has_local_keyspace.store(config.local_keyspace, Relaxed);
-        self.front.splits_transactions.store(config.split_transactions, Relaxed);
-        if parameters.iter().any(|(name, _)| name.eq_ignore_ascii_case("requirepass")) {
-            self.front.password.publish(config.require_pass.clone());
-            self.front.password.refresh(self.password);
-            self.front.has_temporary_password.store(config.require_pass.is_some(), Relaxed);
-        }
-        *self.front.config.lock() = config;
-        *self.front.tuning.lock() = tuning;
-        Ok(())
+    fn check_parameters(&self, parameters: &[(&str, &str)]) -> Result<Values, (usize, ConfigSetError)> {
+        self.check(parameters)
+    }
+
+    fn set_parameters(&mut self, values: &Values, needs_majority: bool) -> Result<(), String> {
+        self.set(values, needs_majority).map_err(str::to_owned)
     }
 
     fn reset_stats(&mut self) {

@@ -1,15 +1,12 @@
-//! The background task of the RESP server. It applies the parameters that the cluster has stored, keeps clients of
-//! Sentinel on a working node, and closes idle connections.
+//! The background task of the RESP server. It keeps clients of Sentinel on a working node, and closes idle connections.
 
 use super::{RespServer, RespThread};
-use crate::config::{RedisParameters, ServerMode, SlowLogThreshold};
-use crate::node::parameters;
+use crate::config::ServerMode;
 use crate::scheduler;
 use ringdove_core::pubsub::Publication;
 use ringdove_core::table::Member;
 use ringdove_engine::interface::EngineView;
 use ringdove_session::sentinel::{self, Condition};
-use ringdove_session::{SLOW_LEN_BOUND, StoredParameters};
 use std::rc::Rc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
@@ -83,65 +80,27 @@ fn do_clients_stay(engine: EngineView<'_>) -> bool {
 }
 
 impl RespThread {
-    /// Records the node's initial parameters, and returns the task. Call this before any client connects.
-    pub(super) fn supervise(self: Rc<Self>) -> impl Future<Output = ()> {
-        let given: RedisParameters = self.server.config.lock().redis_parameters.clone();
-        if let Some(SlowLogThreshold(us)) = given.slowlog_log_slower_than {
-            self.telemetry.set_slower_than_us(us);
-        }
-        if let Some(len) = given.slowlog_max_len {
-            self.telemetry.set_slow_len_max(len.min(SLOW_LEN_BOUND) as usize);
-        }
-        let pinned = parameters::pinned(&self.server.config.lock());
-        let stored = self.with_host(0, |host| StoredParameters::begin(pinned, &self.telemetry, host));
-        *self.server.stored.lock() = stored;
-        async move {
-            let (mut tables, mut watch) = (self.server.core.tables(), Watch::default());
-            let mut idle_check_at = Instant::now();
-            self.follow_stored_parameters();
-            loop {
-                let period: Duration = if self.server.core.inspect(|engine, _| do_clients_stay(engine)) {
-                    PERIOD
-                } else {
-                    IDLE_PERIOD
-                };
-                if let Ok(Ok(())) = tokio::time::timeout(period, tables.changed()).await {
-                    self.follow_stored_parameters();
+    /// The task.
+    pub(super) async fn supervise(self: Rc<Self>) {
+        let (mut tables, mut watch) = (self.server.core.tables(), Watch::default());
+        let mut idle_check_at = Instant::now();
+        loop {
+            let period: Duration = if self.server.core.inspect(|engine, _| do_clients_stay(engine)) {
+                PERIOD
+            } else {
+                IDLE_PERIOD
+            };
+            let _is_unchanged = tokio::time::timeout(period, tables.changed()).await;
+            self.announce_master(&mut watch);
+            self.dismiss_if_unable(&mut watch).await;
+            if Instant::now() >= idle_check_at {
+                idle_check_at = Instant::now() + IDLE_PERIOD;
+                let timeout = self.server.config.lock().idle_timeout;
+                if !timeout.is_zero() {
+                    self.server
+                        .ask_threads(move |thread| async move { thread.close_idle(timeout).await })
+                        .await;
                 }
-                self.announce_master(&mut watch);
-                self.dismiss_if_unable(&mut watch).await;
-                if Instant::now() >= idle_check_at {
-                    idle_check_at = Instant::now() + IDLE_PERIOD;
-                    let timeout = self.server.config.lock().idle_timeout;
-                    if !timeout.is_zero() {
-                        self.server
-                            .ask_threads(move |thread| async move { thread.close_idle(timeout).await })
-                            .await;
-                    }
-                }
-            }
-        }
-    }
-
-    fn follow_stored_parameters(&self) {
-        let outcomes = self.with_host(0, |host| {
-            // Take the node lock first, so that other threads see the parameters and their record change together.
-            host.access.with(|_, _| ());
-            let mut stored = self.server.stored.lock().clone();
-            let outcomes = stored.follow(&self.telemetry, host);
-            *self.server.stored.lock() = stored;
-            outcomes
-        });
-        for (name, value, outcome) in outcomes {
-            match outcome {
-                Ok(()) => {
-                    tracing::info!(name, value, "a parameter follows the value that the cluster stores")
-                }
-                Err(error) => tracing::warn!(
-                    name, value, %error,
-                    "this node cannot use a parameter that the cluster stores, and keeps its own value: change the \
-                     stored value with CONFIG REWRITE, or remove it with CONFIG UNSET"
-                ),
             }
         }
     }

@@ -1,7 +1,8 @@
-//! A client that changes users at random nodes, and logs in at all nodes.
+//! A client that changes users and a shared parameter at random nodes, and logs in at all nodes.
 //!
 //! Several nodes add passwords to one user at the same time, and every acknowledged password must work afterwards. A
 //! user whose deletion was acknowledged must never log in again. No user may read a forbidden key through `RD.EXEC`.
+//! Once a change of the parameter was acknowledged, no restart may bring the value of the nodes' flags back.
 
 use super::exclusions::Exclusions;
 use crate::cases::Checker;
@@ -12,15 +13,18 @@ use crate::workload::redis::{Node, encode};
 use crate::workload::requests::PendingRequests;
 use crate::workload::tracked_engine::TrackedEngine;
 use crate::workload::violation;
+use ringdove_core::catalog::shared::Value;
 use ringdove_core::ids::{Incarnation, NodeId};
 use ringdove_core::small_map::SmallMap;
 use ringdove_engine::interface::EngineSink;
-use ringdove_session::{Connection, ConnectionId, ConnectionLimits};
+use ringdove_session::{Connection, ConnectionId, ConnectionLimits, UsersState};
 use std::net::SocketAddr;
 use std::ops::Range;
 
 /// The reply sinks of this client, which no other client uses. Each command has its own connection.
 pub(super) const SINKS: Range<u64> = 1 << 44..1 << 45;
+/// The parameter that the client changes, and the value of its flag.
+const PARAMETER: (&str, &str) = ("timeout", "0");
 /// On average, one of this many steps changes users.
 const STEPS_PER_CHANGE: u64 = 40;
 /// On average, one of this many steps checks an earlier change.
@@ -34,6 +38,8 @@ enum Change {
     Create(u64),
     /// Deletes the user with this number.
     Delete(u64),
+    /// Gives [`PARAMETER`] a value that no flag has.
+    Configure,
 }
 
 /// The client that changes users.
@@ -78,7 +84,8 @@ impl UsersWorkload {
                 _ => None,
             });
             let (first, second) = (Change::AddPassword(self.sent), Change::AddPassword(self.sent + 1));
-            let changes = match (self.random.below(2), created) {
+            let changes = match (self.random.below(5) / 2, created) {
+                (2, _) => vec![Change::Configure],
                 (0, _) => vec![first, second],
                 (_, Some(number)) => vec![Change::Delete(number)],
                 (_, None) => vec![Change::Create(self.sent)],
@@ -120,6 +127,8 @@ impl UsersWorkload {
         let nodes: Vec<NodeId> = crate::workload::running_in_cluster(cluster);
         let Some(node) = self.random.pick(&nodes) else { return };
         let command = match change {
+            Change::Configure if !cluster.engine(node).table().catalog.shared().is_adopted() => return,
+            Change::Configure => format!("CONFIG SET {} {}", PARAMETER.0, self.sent + 1),
             Change::AddPassword(number) => format!("ACL SETUSER shared on >{number} +rd.exec +get ~allowed"),
             Change::Create(number) => format!("ACL SETUSER user{number} on >{number} +rd.exec +get ~allowed"),
             Change::Delete(number) => {
@@ -140,6 +149,7 @@ impl UsersWorkload {
         (change, incarnation): (Change, Incarnation),
     ) -> Result<(), Violation> {
         let (login, expected) = match change {
+            Change::Configure => (format!("CONFIG GET {}", PARAMETER.0), "changed"),
             Change::AddPassword(number) => (format!("AUTH shared {number}"), "+OK\r\n-NOPERM"),
             Change::Create(number) => (format!("AUTH user{number} {number}"), "+OK\r\n-NOPERM"),
             Change::Delete(number) => (format!("AUTH user{number} {number}"), "-WRONGPASS"),
@@ -152,7 +162,13 @@ impl UsersWorkload {
                 && !self.exclusions.excuse(cluster, node)
                 && (!self.splits || cluster.engine(node).table().incarnation == incarnation);
             if cluster.cases.judge_unless(Checker::Logins, !must_know) {
-                let replies = self.ask(cluster, node, commands);
+                let engine = cluster.engine(node);
+                let replies: String =
+                    match engine.own_settings().in_effect(&engine.table().catalog).text(PARAMETER.0) {
+                        _ if change != Change::Configure => self.ask(cluster, node, commands),
+                        Some(value) if value != PARAMETER.1 => expected.to_owned(),
+                        value => format!("{value:?}"),
+                    };
                 if !replies.starts_with(expected) {
                     let detail = format!("after {change:?}, {node} answers {commands:?} with {replies:?}");
                     return Err(violation(
@@ -187,6 +203,11 @@ impl UsersWorkload {
     }
 }
 
+/// Gives the flag of [`PARAMETER`] to the nodes that start from now on.
+pub(crate) fn give_flags(cluster: &mut Cluster) {
+    cluster.own_settings.set_flag(PARAMETER.0, Value::Text(PARAMETER.1.to_owned()), true);
+}
+
 /// Whether a node can serve keys, and is not about to fetch a partition table that a member has announced. In a cluster
 /// that needs no majority, a node that is cut off cannot know whether it has missed a table.
 fn serves(cluster: &Cluster, node: NodeId) -> bool {
@@ -196,6 +217,7 @@ fn serves(cluster: &Cluster, node: NodeId) -> bool {
     cluster.runs(node)
         && (table.requires_majority() || !cluster.live().into_iter().any(has_later_table))
         && engine.is_ready()
+        && engine.users_state() == UsersState::Known
         && engine.sees_majority()
         && engine.peers().iter().all(|(_, peer)| peer.table_version <= table.version)
 }

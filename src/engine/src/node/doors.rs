@@ -1,0 +1,40 @@
+//! Decides what the built-in secret opens, and which step a cluster of the previous release needs before its level closes such doors.
+//!
+//! **Invariant.** While the user `default` is *guarded*, which means that it needs a password or is off, the built-in secret admits no
+//! client without a login. At level 8, it admits no node either.
+
+use super::{Context, Node};
+use crate::context::UpgradeStep;
+use ringdove_core::ids::{Level, NodeId};
+use ringdove_core::table::Table;
+
+/// The upgrade step that a node lacks. `is_guarded` describes its user `default`.
+pub(super) fn missing_step(cx: &Context, is_guarded: bool, has_chosen_mode: bool) -> Option<UpgradeStep> {
+    let (table, config, me) = (&cx.view.table, &cx.view.config, cx.view.me);
+    // A node stays a member of a larger cluster while its only peer restarts.
+    let has_peer: bool = cx.view.missing_step == Some(UpgradeStep::Secret)
+        || (table.is_live(me) && table.members.values().any(|it| it.node != me && table.counts(it)));
+    match is_guarded {
+        _ if table.level >= Level::CLOSED_DOORS => None,
+        true => (!config.has_secret && has_peer).then_some(UpgradeStep::Secret),
+        false => (config.is_exposed && !has_chosen_mode).then_some(UpgradeStep::Password),
+    }
+}
+
+impl Node {
+    /// Whether the user `default` is guarded, according to this node's cluster, data directory or own settings.
+    pub(crate) fn is_guarded(&self) -> bool {
+        self.catalog.is_guarded(&self.cx, self.recovery.former_table(&self.cx.view))
+    }
+
+    /// Whether this node refuses a link with `node`, which has only the built-in secret.
+    pub(crate) fn refuses_built_in_secret(&self, node: NodeId) -> bool {
+        let table: &Table = self.recovery.former_table(&self.cx.view);
+        table.level >= Level::CLOSED_DOORS && !table.members.contains_key(&node) && self.is_guarded()
+    }
+
+    /// Whether this node must not enter a cluster of several nodes at `level`.
+    pub(super) fn lacks_secret_for(&self, level: Level) -> bool {
+        level >= Level::CLOSED_DOORS && !self.cx.view.config.has_secret && self.is_guarded()
+    }
+}
