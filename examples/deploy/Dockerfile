@@ -18,6 +18,8 @@ USER 7379:7379
 # 6379 serves Redis clients, and 7379 serves other nodes and QUIC clients. 9379 serves metrics, health checks
 # and the admin page.
 EXPOSE 6379/tcp 7379/udp 9379/tcp
+# Redis clients of a published port do not come from loopback, so they need RINGDOVE_REQUIRE_PASS_FILE, RINGDOVE_ACL_FILE or
+# RINGDOVE_PROTECTED_MODE=no.
 ENV RINGDOVE_RESP=0.0.0.0:6379 RINGDOVE_QUIC=0.0.0.0:7379 RINGDOVE_ADMIN=0.0.0.0:9379
 # Without a volume, the default directory would vanish with the container, so the node keeps its data in memory.
 ENTRYPOINT ["sh", "-c", "grep -qE \" $PWD(/ringdove-[0-9]+)? \" /proc/mounts || export RINGDOVE_IN_MEMORY=\"${RINGDOVE_IN_MEMORY:-true}\"; exec ringdove \"$@\"", "ringdove"]

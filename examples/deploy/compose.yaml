@@ -2,13 +2,20 @@
 #
 #   docker build -f examples/deploy/Dockerfile -t ringdove .
 #   export SECRET=$(head -c 32 /dev/urandom | base64)
+#   export ACCESS=password PASSWORD=$(head -c 32 /dev/urandom | base64)
 #   docker compose -f examples/deploy/compose.yaml up --wait
-#   redis-cli -p 6379 set greeting hello
+#   REDISCLI_AUTH=$PASSWORD redis-cli -p 6379 set greeting hello
+#
+# compose-access.yaml explains the values of ACCESS. Keep the variables for later commands, for example in a file ".env" next
+# to this file.
 name: ringdove
 
 x-node: &node
   image: ringdove
   pull_policy: never
+  extends:
+    file: compose-access.yaml
+    service: ${ACCESS:?Redis clients need a password, users, or protected-mode no. Set ACCESS=password and PASSWORD, or ACCESS=users and USERS, or ACCESS=unprotected to admit anyone}
   environment: &environment
     RINGDOVE_SEED: node1:7379,node2:7379,node3:7379
     RINGDOVE_SECRET_FILE: /run/secrets/ringdove
@@ -50,3 +57,7 @@ volumes:
 secrets:
   ringdove:
     environment: SECRET
+  password:
+    environment: PASSWORD
+  users:
+    environment: USERS

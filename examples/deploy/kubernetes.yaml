@@ -1,11 +1,15 @@
 # Runs three nodes, on separate machines if possible. docs/kubernetes.md explains this file.
 #
 #   kubectl create secret generic ringdove --from-literal=secret="$(head -c 32 /dev/urandom | base64)"
+#   kubectl create secret generic ringdove-access --from-literal=password="$(head -c 32 /dev/urandom | base64)"
 #   kubectl apply -f kubernetes.yaml
 #
-# Redis clients connect to ringdove:6379. Change the image name to point to your own registry.
+# Redis clients connect to ringdove:6379 with that password. In its place, the secret "ringdove-access" may have users
+# (--from-file=users.acl), or admit anyone (--from-literal=protected-mode=no). The pods fail without one of the three.
 #
-# This file is generated from the Helm chart in the directory "chart", with its default values.
+# Change the image name to point to your own registry.
+#
+# This file is generated from the Helm chart in the directory "chart", with secrets.access=ringdove-access.
 apiVersion: policy/v1
 kind: PodDisruptionBudget
 metadata:
@@ -51,6 +55,25 @@ data:
   defaults: own
   # The number of nodes is not part of the pods' template, because a change would then restart all pods.
   nodes: "3"
+  start: |
+    # Starts the node with the password, the users or the protected mode from the secret $ACCESS_SECRET.
+    set -eu
+    access=/etc/ringdove/access
+    if [ -e $access/password ]; then export RINGDOVE_REQUIRE_PASS_FILE=$access/password; fi
+    if [ -e $access/users.acl ]; then export RINGDOVE_ACL_FILE=$access/users.acl; fi
+    if [ -e $access/protected-mode ]; then export RINGDOVE_PROTECTED_MODE="$(cat $access/protected-mode)"; fi
+
+    if [ -z "${RINGDOVE_REQUIRE_PASS_FILE:-}${RINGDOVE_ACL_FILE:-}" ] && [ "${RINGDOVE_PROTECTED_MODE:-}" != no ]; then
+      cat >&2 <<END
+    The node does not start, because Redis clients need a password, users, or protected-mode no.
+    Run "kubectl create secret generic $ACCESS_SECRET" with one of these flags:
+      --from-file=password=FILE           the password of the user "default"
+      --from-file=users.acl=FILE          users in the format of Redis's ACL file
+      --from-literal=protected-mode=no    no password: anyone who reaches a pod can read and write all keys
+    END
+      exit 1
+    fi
+    exec ringdove node
   stop: |
     # Runs before Kubernetes sends SIGTERM to the node. Only the StatefulSet's number of replicas tells whether the pod
     # is being removed or restarted. If that number is unknown, the pod stops as in a restart, and keeps its data.
@@ -212,12 +235,16 @@ spec:
               drop:
               - ALL
             readOnlyRootFilesystem: true
+          command: [sh, /etc/ringdove/scripts/start]
+          # `kubectl describe pod` then shows why the node has not started.
+          terminationMessagePolicy: FallbackToLogsOnError
           env:
             - name: POD_IP
               valueFrom: { fieldRef: { fieldPath: status.podIP } }
             - name: POD_NAME
               valueFrom: { fieldRef: { fieldPath: metadata.name } }
             - { name: WAIT_SECONDS, value: "60" }
+            - { name: ACCESS_SECRET, value: "ringdove-access" }
             - { name: RINGDOVE_NAME, value: $(POD_NAME) }
             - { name: RINGDOVE_ADVERTISE, value: "$(POD_IP):7379" }
             # Treat each machine as a zone, so that the replicas of a partition go to different machines.
@@ -263,10 +290,12 @@ spec:
               memory: 1536Mi
           volumeMounts:
             - { name: scripts, mountPath: /etc/ringdove/scripts, readOnly: true }
+            - { name: access, mountPath: /etc/ringdove/access, readOnly: true }
             - { name: cluster, mountPath: /etc/ringdove/cluster, readOnly: true }
             - { name: data, mountPath: /var/lib/ringdove }
       volumes:
         - { name: scripts, configMap: { name: "ringdove" } }
+        - { name: access, secret: {"optional":true,"secretName":"ringdove-access"} }
         - { name: cluster, secret: {"secretName":"ringdove"} }
   # The volumes survive the deletion of pods, so the nodes restart with their data.
   volumeClaimTemplates:

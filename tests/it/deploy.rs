@@ -43,7 +43,7 @@ fn variables_are_settings() {
     let help =
         Command::new(env!("CARGO_BIN_EXE_ringdove")).args(["node", "--help"]).output().expect("it runs");
     let help = String::from_utf8(help.stdout).expect("a text");
-    for file in ["Dockerfile", "compose.yaml", "kubernetes.yaml"] {
+    for file in ["Dockerfile", "compose.yaml", "compose-access.yaml", "kubernetes.yaml"] {
         let text = std::fs::read_to_string(directory().join(file)).expect("a file");
         let variables = words(&text, "RINGDOVE_", |letter| letter == '_' || letter.is_ascii_uppercase());
         assert!(variables.len() >= 3, "{file}: {variables:?}");
@@ -100,8 +100,22 @@ fn manifests_fit_their_schemas() {
         run(&validate, &["--strict", "kubernetes.yaml"]);
     }
     if let Some(check) = tools::find(&["check-jsonschema"]) {
-        run(&check, &["--builtin-schema", "vendor.compose-spec", "compose.yaml"]);
+        run(&check, &["--builtin-schema", "vendor.compose-spec", "compose.yaml", "compose-access.yaml"]);
     }
+}
+
+#[test]
+fn compose_needs_a_password_users_or_protected_mode_no() {
+    if tools::find_optional(&["docker-compose"]).is_some() {
+        run_python("compose.py", "docker-compose");
+    }
+}
+
+#[test]
+fn the_package_suggests_a_password_with_a_public_redis_port() {
+    let text = std::fs::read_to_string(directory().join("debian/ringdove.toml")).expect("a file");
+    let block = text.split("\n\n").find(|block| block.contains("\n# resp = ")).expect("a cluster's block");
+    assert!(block.contains("\n# require-pass-file = ") && block.contains("\n# secret-file = "), "{block}");
 }
 
 #[test]

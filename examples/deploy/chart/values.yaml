@@ -52,6 +52,8 @@ persistence:
   storageClass: ""
 
 # The names of existing Kubernetes secrets. The chart creates none.
+#
+# Redis clients need one of `password`, `users` and `access`. To admit anyone instead, set `settings: { protected-mode: "no" }`.
 secrets:
   # Has the key "secret", with the cluster's secret. Empty means the secret that has the name of the StatefulSet, or
   # "ringdove" in a release that the chart of 0.3.0 installed.
@@ -66,8 +68,12 @@ secrets:
   certificates: ""
   # Has the key "password", with the password of the user "default".
   password: ""
-  # Has the key "users.acl", with users in the format of Redis's ACL file.
+  # Has the key "users.acl", with users in the format of Redis's ACL file. Unless there is a password, that file must turn the user
+  # "default" off or give it a password.
   users: ""
+  # Leaves the choice to a secret, which has the key "password" or "users.acl", or the key "protected-mode" with the value "no".
+  # Without such a key, the pods fail when they start. The manifest kubernetes.yaml uses this.
+  access: ""
 
 # If this is set, each pod tells cluster and Sentinel clients its DNS name instead of its IP address, so that they can verify a
 # certificate for *.NAME-nodes.NAMESPACE.DOMAIN. The value is the DOMAIN, which is usually svc.cluster.local.
@@ -75,6 +81,7 @@ announceDomain: ""
 
 # Further settings of the nodes, by the names of their flags. For example: { eviction: allkeys-lru, resp-tls: true }
 # The setting "cluster" is NAME.NAMESPACE by default, with the name of the StatefulSet.
+# A change to a setting that the cluster shares, such as eviction, applies when the last pod has restarted with it.
 settings: {}
 
 stopping:

@@ -15,8 +15,8 @@ import threading
 from pathlib import Path
 
 from kubelet import CHART, NAMESPACE, PROJECT, Release, by_kind_and_name, eventually, run
-from pods import HERE, KEYS, LEFT, SECRET, STAYED, client, main, settle
-from templates import identity, parent_chart
+from pods import HERE, KEYS, LEFT, PASSWORD, SECRET, STAYED, client, main, settle
+from templates import identity, names_the_choices, parent_chart, unprotected
 
 API = ("127.0.0.1", 6443)
 ETCD = "http://127.0.0.1:2379"
@@ -114,7 +114,9 @@ class Installed(Release):
 
 def installation(directory):
     """New releases pass the standard "restricted", and their hooks get what they need from the API, and no more."""
-    release = Installed("cache", directory, False, {"cache": SECRET}, ["--set=backup.enabled=true"])
+    values = ["--set=secrets.password=password,backup.enabled=true"]
+    release = Installed("cache", directory, False, {"cache": SECRET, "password": PASSWORD}, values)
+    release.login = PASSWORD
     restrict(NAMESPACE)
     release.scale(4)
     uids("pods", "cache", 4)
@@ -141,7 +143,7 @@ def installation(directory):
     # A dependency that an upgrade of its parent enables is a new cluster.
     parent = parent_chart(directory, [{"condition": "ringdove.enabled"}])
     run("helm", "install", "shop", parent, "--set=ringdove.enabled=false")
-    run("helm", "upgrade", "shop", parent, "--set=ringdove.enabled=true")
+    run("helm", "upgrade", "shop", parent, "--set=ringdove.enabled=true", unprotected("ringdove"))
     uids("pods", "shop-ringdove", 3)
     assert identity(get("statefulset/shop-ringdove")) == ("shop-ringdove", f"shop-ringdove.{NAMESPACE}")
 
@@ -171,15 +173,20 @@ def restart_all(release):
 
 
 def upgrade_from_latest(directory):
-    """A release of the latest chart keeps its StatefulSet, its volumes, its names and its data."""
+    """A release of the latest chart keeps its StatefulSet, its volumes, its names and its data. Without a password, it must choose."""
     release = old_release(directory, "sessions")
 
     def state():
         stateful_set = get("statefulset/sessions")
         return stateful_set["metadata"]["uid"], identity(stateful_set), uids("pvc", "sessions", 3), release.pods[0].status()["incarnation"]
 
-    before = state()
-    release.chart, release.path = CHART, os.environ["PATH"]
+    before, spec = state(), get("statefulset/sessions")["spec"]
+    for flags in [[], ["--reuse-values"]]:
+        refused = attempt("helm", "upgrade", "sessions", CHART, *flags)
+        assert refused.returncode != 0 and names_the_choices(refused.stderr), refused
+    assert get("statefulset/sessions")["spec"] == spec
+
+    release.chart, release.path, release.values = CHART, os.environ["PATH"], [unprotected()]
     release.apply(3)
     restart_all(release)
     assert state() == before
@@ -198,7 +205,7 @@ def upgrade_from_chart_0_3_0(directory):
     run("kubectl", "delete", "pod", "sessions-2")
     eventually("the old pod is refused", lambda: "violates PodSecurity" in run("kubectl", "get", "events"))
 
-    release.chart, release.path = CHART, os.environ["PATH"]
+    release.chart, release.path, release.values = CHART, os.environ["PATH"], [unprotected()]
     release.apply(3)
     run("kubectl", "delete", "pod", "sessions-0", "sessions-1")
     assert not set(old_pods.values()) & set(uids("pods", "sessions", 3).values())
@@ -214,7 +221,7 @@ def upgrade_from_chart_0_3_0(directory):
     assert uids("pvc", "sessions", 3) == volumes
 
     # A tool that deploys the output of `helm template` gives the running cluster a name, one node at a time.
-    release.values = ["--set=secrets.cluster=ringdove"]
+    release.values = ["--set=secrets.cluster=ringdove", unprotected()]
     Release.apply(release, 3)
     assert identity(release.objects["StatefulSet", "sessions"]) == ("ringdove", f"sessions.{NAMESPACE}")
     restart_all(release)
@@ -223,9 +230,9 @@ def upgrade_from_chart_0_3_0(directory):
     own = "--set=secrets.cluster=mine,settings.cluster=ours,persistence.size=9Gi"
     old_parent, parent = (parent_chart(directory / name, [{}], chart) for name, chart in [("old", old_chart), ("new", CHART)])
     for name, charts, values, flags, wanted in [
-        ("reused", (old_chart, CHART), [], ["--reuse-values", "--set=backup.enabled=true"], ("ringdove", None)),
-        ("named", (old_chart, CHART), [own], [own], ("mine", "ours")),
-        ("web", (old_parent, parent), [], [], ("ringdove", None)),
+        ("reused", (old_chart, CHART), [], ["--reuse-values", "--set=backup.enabled=true", unprotected()], ("ringdove", None)),
+        ("named", (old_chart, CHART), [own], [own, unprotected()], ("mine", "ours")),
+        ("web", (old_parent, parent), [], [unprotected("ringdove")], ("ringdove", None)),
     ]:
         run("helm", "install", name, charts[0], *values)
         before = get(f"statefulset/{name}")
@@ -236,7 +243,7 @@ def upgrade_from_chart_0_3_0(directory):
         uids("pods", name, 3)
 
     # A second dependency does not take the name that the first has kept.
-    run("helm", "upgrade", "web", parent_chart(directory / "two", [{}, {"alias": "pages"}]))
+    run("helm", "upgrade", "web", parent_chart(directory / "two", [{}, {"alias": "pages"}]), unprotected("ringdove", "pages"))
     assert [identity(get(f"statefulset/{name}"))[0] for name in ["web", "web-pages"]] == ["ringdove", "web-pages"]
 
 

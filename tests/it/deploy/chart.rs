@@ -10,17 +10,24 @@ const MANIFEST_HEAD: &str = "\
 # Runs three nodes, on separate machines if possible. docs/kubernetes.md explains this file.
 #
 #   kubectl create secret generic ringdove --from-literal=secret=\"$(head -c 32 /dev/urandom | base64)\"
+#   kubectl create secret generic ringdove-access --from-literal=password=\"$(head -c 32 /dev/urandom | base64)\"
 #   kubectl apply -f kubernetes.yaml
 #
-# Redis clients connect to ringdove:6379. Change the image name to point to your own registry.
+# Redis clients connect to ringdove:6379 with that password. In its place, the secret \"ringdove-access\" may have users
+# (--from-file=users.acl), or admit anyone (--from-literal=protected-mode=no). The pods fail without one of the three.
 #
-# This file is generated from the Helm chart in the directory \"chart\", with its default values.
+# Change the image name to point to your own registry.
+#
+# This file is generated from the Helm chart in the directory \"chart\", with secrets.access=ringdove-access.
 ";
+
+/// The only value in which the manifest differs from the chart's defaults.
+const ACCESS: &str = "--set=secrets.access=ringdove-access";
 
 #[test]
 fn the_manifest_is_generated_from_the_chart() {
     let Some(helm) = tools::find(&["helm"]) else { return };
-    let rendered = run(&helm, &["template", "ringdove", "chart", "--namespace", "default"]);
+    let rendered = run(&helm, &["template", "ringdove", "chart", "--namespace", "default", ACCESS]);
     // Versions of Helm differ in the empty lines that they print between objects.
     let objects = rendered.split("---\n").filter(|object| !object.trim().is_empty());
     let objects =
@@ -43,12 +50,10 @@ fn the_chart_passes_the_linter_and_fits_the_schemas() {
     };
     let work = tempfile::tempdir().expect("a directory");
     let rendered = work.path().join("rendered.yaml");
-    for values in
-        [directory().join("chart/values.yaml"), own_file("all-options.yaml"), own_file("no-options.yaml")]
-    {
-        let values = values.to_str().expect("UTF-8");
-        run(&helm, &["lint", "--strict", "chart", "--values", values]);
-        fs::write(&rendered, run(&helm, &["template", "test", "chart", "--values", values])).expect("a file");
+    let file = |name: &str| format!("--values={}", own_file(name).display());
+    for values in [ACCESS, &file("all-options.yaml"), &file("no-options.yaml")] {
+        run(&helm, &["lint", "--strict", "chart", values]);
+        fs::write(&rendered, run(&helm, &["template", "test", "chart", values])).expect("a file");
         run(&validate, &["--strict", rendered.to_str().expect("UTF-8")]);
     }
 }
@@ -61,12 +66,13 @@ fn the_chart_refuses_wrong_values() {
         ("zones=rack", "zones"),
         ("secrets.tls=a,secrets.certificates=b", "set only one of"),
         ("backup.keep=0", "keep"),
+        ("settings.protected-mode=maybe", "protected-mode"),
         ("fullnameOverride=Cache", "fullnameOverride"),
         ("stopping.gracePeriodSeconds=70", "must exceed stopping.waitSeconds"),
     ] {
         let mut command = Command::new(&helm);
         let output = command
-            .args(["template", "chart", "--set", value])
+            .args(["template", "chart", ACCESS, "--set", value])
             .current_dir(directory())
             .output()
             .expect("it runs");
@@ -131,6 +137,11 @@ fn pods_use_the_options_of_the_chart() {
 #[test]
 fn pods_use_a_certificate_in_the_layout_of_cert_manager() {
     run_pods("cert_manager");
+}
+
+#[test]
+fn pods_of_the_manifest_need_a_password_users_or_protected_mode_no() {
+    run_pods("access");
 }
 
 #[test]

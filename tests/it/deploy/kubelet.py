@@ -64,6 +64,8 @@ class Release:
         self.name, self.directory, self.is_ipv6, self.secrets, self.values = name, directory, is_ipv6, secrets, values
         self.pods, self.addresses_used, self.api_answers = {}, 1, True
         self.objects = {}
+        # The arguments with which Redis clients log in.
+        self.login = {}
         # The pods that start from now on find the program `ringdove` in these directories.
         self.path = os.environ["PATH"]
         run("ip", "link", "set", "lo", "up")
@@ -220,7 +222,8 @@ class Pod:
                 continue
             volume = volumes[name]
             if "secret" in volume:
-                files = release.secrets[volume["secret"]["secretName"]]
+                secret = volume["secret"]["secretName"]
+                files = release.secrets.get(secret, {}) if volume["secret"].get("optional") else release.secrets[secret]
                 if "items" in volume["secret"]:
                     files = {item["path"]: files[item["key"]] for item in volume["secret"]["items"]}
             else:
@@ -261,7 +264,7 @@ class Pod:
             return subprocess.Popen(self.enter + [self.local(word) for word in command], env=self.environment, stdout=log, stderr=log)
 
     def start(self):
-        self.process = self.spawn(json.loads(instruction("ENTRYPOINT")) + json.loads(instruction("CMD")))
+        self.process = self.spawn(self.container.get("command") or json.loads(instruction("ENTRYPOINT")) + json.loads(instruction("CMD")))
 
     def begin_stop(self):
         return self.spawn(self.container["lifecycle"]["preStop"]["exec"]["command"])

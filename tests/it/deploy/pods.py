@@ -6,29 +6,41 @@ from pathlib import Path
 
 import redis
 
-from kubelet import DEADLINE_S, Release, eventually, run
+from kubelet import DEADLINE_S, Pod, Release, eventually, run
 
 HERE = Path(__file__).parent
 KEYS = {f"key{number}": str(number) for number in range(500)}
 SECRET = {"secret": "the secret of this test's cluster"}
+# PASSWORD is both the content of a secret and the arguments of a client.
+PASSWORD, SHOP = {"password": "of-default"}, {"username": "shop", "password": "of-shop"}
+USERS = {"users.acl": "user default off\nuser shop on >of-shop ~key* +@all\n"}
 LEFT, STAYED = "left the cluster permanently", "all data is saved in the data directory"
 
 
-def client(pod, **options):
-    return redis.Redis(pod.ip, decode_responses=True, socket_timeout=DEADLINE_S, **options)
+def client(pod, login=None):
+    return redis.Redis(pod.ip, decode_responses=True, socket_timeout=DEADLINE_S, **(pod.release.login if login is None else login))
 
 
-def settle(release, members, **options):
+def assert_needs_login(pod):
+    try:
+        client(pod, {}).get("key1")
+        sys.exit("a client without a password was served")
+    except redis.AuthenticationError:
+        pass
+
+
+def settle(release, members):
     """Waits until the cluster has that many members, all of them up, and can lose one. Then checks the keys."""
     pod = release.pods[0]
     has_members = lambda: [member["status"] for member in pod.status()["members"]] == ["up"] * members
     eventually(f"{members} members", lambda: has_members() and pod.get("/readyz?safe-to-stop=1"))
-    assert client(pod, **options).mget(KEYS) == list(KEYS.values())
+    assert client(pod).mget(KEYS) == list(KEYS.values())
 
 
 def scaling(directory):
-    """With the default values, IPv6 and long machine names, only scaling down makes nodes leave."""
-    release = Release("ringdove", directory, True, {"ringdove": SECRET}, [])
+    """With a password, IPv6 and long machine names, only scaling down makes nodes leave."""
+    release = Release("ringdove", directory, True, {"ringdove": SECRET, "password": PASSWORD}, ["--set=secrets.password=password"])
+    release.login = PASSWORD
     release.scale(5)
     client(release.pods[4]).mset(KEYS)
     settle(release, 5)
@@ -78,23 +90,19 @@ def all_options(directory):
         run("ringdove", "certs", *arguments, "--dir", certs)
     secrets = {
         "certificates": {file.name: file.read_text() for file in certs.glob("*/*")},
-        "password": {"password": "of-default"},
+        "password": PASSWORD,
         "users": {"users.acl": "user shop on >of-shop ~key* +@all\n"},
     }
     release = Release("sessions", directory, False, secrets, ["--values", HERE / "all-options.yaml"])
     release.scale(4)
-    login = {"username": "shop", "password": "of-shop"}
-    shop = client(release.pods[3], **login)
+    release.login = SHOP
+    shop = client(release.pods[3])
     shop.mset(KEYS)
     assert shop.info()["redis_mode"] == "standalone"
     assert shop.config_get("maxmemory-policy") == {"maxmemory-policy": "allkeys-lru"}
-    assert client(release.pods[1], password="of-default").ping()
-    try:
-        client(release.pods[1]).get("key1")
-        sys.exit("a client without a password was served")
-    except redis.AuthenticationError:
-        pass
-    settle(release, 4, **login)
+    assert client(release.pods[1], PASSWORD).ping()
+    assert_needs_login(release.pods[1])
+    settle(release, 4)
     status = release.pods[0].status()
     assert status["settings"]["replicas"] == 3
     assert {member["zone"] for member in status["members"]} == {"zone-0", "zone-1", "zone-2"}
@@ -106,19 +114,20 @@ def all_options(directory):
     assert release.run_job("sessions-backup") == 0
 
     assert [LEFT in pod.log for pod in release.scale(3)] == [True]
-    settle(release, 3, **login)
+    settle(release, 3)
 
 
 def cert_manager(directory):
-    """Nodes, the hook and backups work with a secret in cert-manager's layout, with its default of an RSA key in PKCS #1."""
+    """Nodes, the hook and backups work without the user `default`, and with cert-manager's layout and RSA key in PKCS #1."""
     at = lambda name: directory / name
     run(*"openssl req -x509 -newkey rsa:2048 -nodes -subj /CN=authority".split(), "-keyout", at("ca.key"), "-out", at("ca.crt"))
     run("openssl", "genrsa", "-traditional", "-out", at("tls.key"), 2048)
     extensions = ["subjectAltName=DNS:node.ringdove", "extendedKeyUsage=serverAuth,clientAuth", "basicConstraints=CA:FALSE"]
     run(*"openssl req -x509 -subj /".split(), "-CA", at("ca.crt"), "-CAkey", at("ca.key"), "-key", at("tls.key"), "-out", at("tls.crt"),
         *(word for extension in extensions for word in ["-addext", extension]))
-    secrets = {"issued": {name: at(name).read_text() for name in ["ca.crt", "tls.crt", "tls.key"]}}
-    release = Release("cache", directory, False, secrets, ["--set=secrets.tls=issued,backup.enabled=true"])
+    secrets = {"issued": {name: at(name).read_text() for name in ["ca.crt", "tls.crt", "tls.key"]}, "users": USERS}
+    release = Release("cache", directory, False, secrets, ["--set=secrets.tls=issued,secrets.users=users,backup.enabled=true"])
+    release.login = SHOP
     release.scale(4)
     client(release.pods[0]).mset(KEYS)
     settle(release, 4)
@@ -129,7 +138,9 @@ def cert_manager(directory):
 
 def backups(directory):
     """A backup can be restored. It replaces the oldest backups, but only if it succeeds, and never another file."""
-    release = Release("cache", directory, False, {"cache": SECRET}, ["--set=backup.enabled=true,backup.keep=2"])
+    values = ["--set=secrets.password=password,backup.enabled=true,backup.keep=2"]
+    release = Release("cache", directory, False, {"cache": SECRET, "password": PASSWORD}, values)
+    release.login = PASSWORD
     release.scale(3)
     pod = release.pods[0]
     client(pod).mset(KEYS)
@@ -155,13 +166,35 @@ def backups(directory):
 
 
 def no_options(directory):
-    """Without volumes, the data survives a rolling update."""
+    """Without a password or volumes, clients are served, and the data survives a rolling update."""
     release = Release("cache", directory, False, {"cache": SECRET}, ["--values", HERE / "no-options.yaml"])
     release.scale(3)
     client(release.pods[0]).mset(KEYS)
     for ordinal in [2, 1, 0]:
         release.restart(ordinal)
     settle(release, 3)
+
+
+def access(directory):
+    """The pods of the manifest start with each choice in their secret, and otherwise name the choices."""
+    values = ["--set=secrets.access=ringdove-access,persistence.enabled=false"]
+    release = Release("ringdove", directory, False, {"ringdove": SECRET}, values)
+    release.render(1)
+    for secrets in [{}, {"ringdove-access": {"pasword": "misspelt"}}, {"ringdove-access": {"protected-mode": "yes"}}]:
+        release.secrets |= secrets
+        pod = Pod(release, release.template, "ringdove-0", 0)
+        pod.start()
+        assert pod.process.wait(DEADLINE_S) == 1
+        assert all(words in pod.log for words in ["generic ringdove-access", "password=", "users.acl=", "protected-mode=no"]), pod.log
+        pod.network.kill()
+
+    for secret, release.login in [(PASSWORD, PASSWORD), (USERS, SHOP), ({"protected-mode": "no\n"}, {})]:
+        release.secrets["ringdove-access"] = secret
+        release.scale(1)
+        assert client(release.pods[0]).set("key1", "1")
+        if release.login:
+            assert_needs_login(release.pods[0])
+        release.scale(0)
 
 
 def main(*scenarios):
@@ -175,4 +208,4 @@ def main(*scenarios):
 
 
 if __name__ == "__main__":
-    main(scaling, all_options, cert_manager, backups, no_options)
+    main(scaling, all_options, cert_manager, backups, no_options, access)

@@ -2,6 +2,7 @@
 
 import json
 import shutil
+import subprocess
 import tempfile
 import unittest
 from pathlib import Path
@@ -19,8 +20,18 @@ OLD_FIELDS = {
 }
 
 
-def render(release, *arguments, chart=CHART):
-    return by_kind_and_name(yaml.safe_load_all(run("helm", "template", release, chart, "--namespace=shop", *arguments)))
+def unprotected(*dependencies):
+    """The flag that turns protected mode off in the chart itself, or in these dependencies."""
+    prefixes = [f"{name}." for name in dependencies] or [""]
+    return "--set=" + ",".join(f"{prefix}settings.protected-mode=no" for prefix in prefixes)
+
+
+def names_the_choices(message):
+    return all(choice in message for choice in ["secrets.password", "secrets.users", "settings.protected-mode=no"])
+
+
+def render(release, *arguments, chart=CHART, access=unprotected()):
+    return by_kind_and_name(yaml.safe_load_all(run("helm", "template", release, chart, "--namespace=shop", access, *arguments)))
 
 
 def only(objects, kind):
@@ -60,8 +71,9 @@ class Templates(unittest.TestCase):
 
     def test_dependencies_share_nothing_with_their_parent_or_each_other(self):
         parent = parent_chart(self.directory, [{"condition": "ringdove.enabled"}, {"alias": "pageCache"}])
+        of_parent = {"chart": parent, "access": unprotected("ringdove", "pageCache")}
         for release in ["shop", "ringdove", "shop-ringdove", "a" * 53]:
-            objects = render(release, "--set=ringdove.enabled=true,ringdove.backup.enabled=true,global.a=b", chart=parent)
+            objects = render(release, "--set=ringdove.enabled=true,ringdove.backup.enabled=true,global.a=b", **of_parent)
             sets = [each for each in objects.values() if each["kind"] == "StatefulSet"]
             self.assertEqual(len({part for each in sets for part in identity(each)}), 4)
             pods = [each["spec"]["template"] for each in [*sets, only(objects, "Deployment")]] + [backup_pod(objects)]
@@ -72,8 +84,40 @@ class Templates(unittest.TestCase):
                 if selector := each.get("spec", {}).get("selector"):
                     wanted = selector.get("matchLabels", selector).items()
                     self.assertEqual(sum(wanted <= pod["metadata"]["labels"].items() for pod in pods), 1, (kind, name))
-        self.assertIn(("Service", "shop-ringdove"), render("shop", chart=parent))
-        self.assertNotIn(("Service", "shop-ringdove"), render("shop", "--set=ringdove.enabled=false", chart=parent))
+        self.assertIn(("Service", "shop-ringdove"), render("shop", **of_parent))
+        self.assertNotIn(("Service", "shop-ringdove"), render("shop", "--set=ringdove.enabled=false", **of_parent))
+
+    def test_the_chart_fails_without_a_password_users_or_protected_mode_no(self):
+        for arguments in [
+            [],
+            ["--is-upgrade"],
+            ["--set=secrets.password=,secrets.users=,secrets.tls=issued"],
+            ["--set=settings.protected-mode=yes"],
+            ["--set=settings.protected-mode=true"],
+            ["--set=settings.require-pass-file="],
+            ["--set=extraEnv[0].name=RINGDOVE_PROTECTED_MODE,extraEnv[0].value=yes", unprotected()],
+            ["--set=extraEnv[0].name=RINGDOVE_ACL_FILE"],
+        ]:
+            done = subprocess.run(["helm", "template", CHART, *arguments], capture_output=True, text=True)
+            self.assertTrue(done.returncode != 0 and names_the_choices(done.stderr), (arguments, done.stderr))
+
+    def test_each_choice_reaches_the_nodes_and_creates_no_secret(self):
+        names = {"RINGDOVE_REQUIRE_PASS_FILE", "RINGDOVE_ACL_FILE", "RINGDOVE_PROTECTED_MODE", "ACCESS_SECRET"}
+        for choice, wanted in {
+            "secrets.password=mine": {"RINGDOVE_REQUIRE_PASS_FILE": "/etc/ringdove/password/password"},
+            "secrets.users=mine": {"RINGDOVE_ACL_FILE": "/etc/ringdove/users/users.acl"},
+            "secrets.access=mine": {"ACCESS_SECRET": "mine"},
+            "settings.protected-mode=no": {"RINGDOVE_PROTECTED_MODE": "no"},
+            "settings.protected-mode=false": {"RINGDOVE_PROTECTED_MODE": "no"},
+            "settings.require-pass-file=/vault/password": {"RINGDOVE_REQUIRE_PASS_FILE": "/vault/password"},
+            "extraEnv[0].name=RINGDOVE_ACL_FILE,extraEnv[0].value=/vault/users": {"RINGDOVE_ACL_FILE": "/vault/users"},
+            "extraEnv[0].name=RINGDOVE_PROTECTED_MODE,extraEnv[0].value=no": {"RINGDOVE_PROTECTED_MODE": "no"},
+            "extraEnv[0].name=RINGDOVE_PROTECTED_MODE,extraEnv[0].valueFrom.configMapKeyRef.key=a": {"RINGDOVE_PROTECTED_MODE": None},
+        }.items():
+            objects = render("cache", access=f"--set={choice}")
+            (container,) = node_pod(objects)["spec"]["containers"]
+            self.assertEqual({each["name"]: each.get("value") for each in container["env"] if each["name"] in names}, wanted)
+            self.assertNotIn("Secret", [kind for kind, _ in objects])
 
     def test_each_release_has_its_own_secret_and_cluster_name(self):
         of = lambda *arguments: identity(only(render(*arguments), "StatefulSet"))

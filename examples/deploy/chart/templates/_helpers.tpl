@@ -30,6 +30,32 @@ cluster: { secretName: {{ $given.cluster | default $default | quote }} }
 {{ $purpose }}: { secretName: {{ quote $name }} }
 {{- end }}
 {{- end }}
+{{- /* If this secret is missing, the pod still starts, so that its script can name the choices. */}}
+{{- with $given.access }}
+access: { secretName: {{ quote . }}, optional: true }
+{{- end }}
+{{- end }}
+
+{{/*
+Takes a list of the nodes' settings and of `extraEnv`, and fails unless they admit Redis clients from other pods. A variable
+that refers to a secret or a ConfigMap counts, because the chart cannot see its value.
+*/}}
+{{- define "ringdove.requireAccess" -}}
+{{- $variables := dict }}
+{{- range $flag, $value := first . }}
+{{- $_ := set $variables (printf "RINGDOVE_%s" ($flag | upper | replace "-" "_")) $value }}
+{{- end }}
+{{- range last . }}{{ $_ := set $variables .name (.valueFrom | default .value) }}{{ end }}
+{{- $mode := $variables.RINGDOVE_PROTECTED_MODE }}
+{{- $isUnprotected := or (kindIs "map" $mode) (has (toString $mode) (list "no" "false")) }}
+{{- if not (or $variables.RINGDOVE_REQUIRE_PASS_FILE $variables.RINGDOVE_ACL_FILE $isUnprotected) }}
+{{- fail (join "\n" (list
+  "Redis clients need a password, users, or protected-mode no. Set one of these values:"
+  "  secrets.password=SECRET       an existing secret with the key \"password\""
+  "  secrets.users=SECRET          an existing secret with the key \"users.acl\""
+  "  settings.protected-mode=no    no password, as before 0.6.0: anyone who reaches a pod can read and write all keys"
+)) }}
+{{- end }}
 {{- end }}
 
 {{/* The nodes' settings that are the same in all pods, by the names of their flags, as YAML. */}}
@@ -56,6 +82,9 @@ cluster: { secretName: {{ $given.cluster | default $default | quote }} }
 {{- if $secrets.password }}{{ $_ := set $own "require-pass-file" "/etc/ringdove/password/password" }}{{ end }}
 {{- if $secrets.users }}{{ $_ := set $own "acl-file" "/etc/ringdove/users/users.acl" }}{{ end }}
 {{- range $flag, $value := $values.settings }}{{ $_ := set $own $flag $value }}{{ end }}
+{{- /* Helm reads an unquoted `no` in a file as false. */}}
+{{- if eq (get $own "protected-mode" | toString) "false" }}{{ $_ := set $own "protected-mode" "no" }}{{ end }}
+{{- if not $secrets.access }}{{ include "ringdove.requireAccess" (list $own $values.extraEnv) }}{{ end }}
 {{- range $flag, $value := $own }}
 {{- /* Helm reads numbers as floats, and would print large ones with an exponent. */}}
 {{ $flag }}: {{ ternary (int64 $value) $value (kindIs "float64" $value) | quote }}

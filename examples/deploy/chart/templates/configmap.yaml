@@ -10,6 +10,8 @@ data:
   defaults: {{ include "ringdove.defaults" . }}
   # The number of nodes is not part of the pods' template, because a change would then restart all pods.
   nodes: {{ max 1 .Values.nodes | quote }}
+  start: |
+{{ .Files.Get "files/start" | trim | include "ringdove.script" }}
   stop: |
 {{ .Files.Get "files/stop" | trim | include "ringdove.script" }}
   {{- if (.Values.backup).enabled }}

@@ -48,12 +48,20 @@ spec:
       containers:
         - name: ringdove
           {{- include "ringdove.container" . | nindent 10 }}
+          {{- if $secrets.access }}
+          command: [sh, /etc/ringdove/scripts/start]
+          # `kubectl describe pod` then shows why the node has not started.
+          terminationMessagePolicy: FallbackToLogsOnError
+          {{- end }}
           env:
             - name: POD_IP
               valueFrom: { fieldRef: { fieldPath: status.podIP } }
             - name: POD_NAME
               valueFrom: { fieldRef: { fieldPath: metadata.name } }
             - { name: WAIT_SECONDS, value: {{ .Values.stopping.waitSeconds | quote }} }
+            {{- with $secrets.access }}
+            - { name: ACCESS_SECRET, value: {{ quote .secretName }} }
+            {{- end }}
             - { name: RINGDOVE_NAME, value: $(POD_NAME) }
             - { name: RINGDOVE_ADVERTISE, value: "$(POD_IP):7379" }
             {{- with .Values.announceDomain }}
