@@ -311,7 +311,7 @@ groups:
         for: 10m
         labels: { severity: ticket }
         annotations:
-          summary: "{{ $labels.instance }} requires a password, but has no secret"
+          summary: "{{ $labels.instance }} restricts the user default, but has no secret"
           action: Give all nodes --secret-file or --certs.
       - alert: RingdovePasswordsDiffer
         expr: max without (kind) (ringdove_finding{kind="PasswordsDiffer"}) > 0
@@ -320,6 +320,20 @@ groups:
         annotations:
           summary: "Only some members of the cluster of {{ $labels.instance }} require a password"
           action: "`ringdove status` names the members. Give all nodes the same --require-pass-file."
+      - alert: RingdoveSettingsDiffer
+        expr: max without (kind) (ringdove_finding{kind="SettingsDiffer"}) > 0
+        for: 30m
+        labels: { severity: ticket }
+        annotations:
+          summary: "The members of the cluster of {{ $labels.instance }} disagree on a shared setting"
+          action: "`ringdove status` names the setting and the members. A changed flag or file applies only once all members have it."
+      - alert: RingdoveUpgradeStepMissing
+        expr: max without (kind) (ringdove_finding{kind="UpgradeStepMissing"}) > 0
+        for: 30m
+        labels: { severity: ticket }
+        annotations:
+          summary: "{{ $labels.instance }} holds the level of its cluster until an operator takes an upgrade step"
+          action: "`ringdove status` names the step."
       - alert: RingdovePreviousSecret
         expr: max without (kind) (ringdove_finding{kind="PreviousSecret"}) > 0
         for: 1h

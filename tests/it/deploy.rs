@@ -106,7 +106,7 @@ fn manifests_fit_their_schemas() {
 
 #[test]
 fn compose_needs_a_password_users_or_protected_mode_no() {
-    if tools::find_optional(&["docker-compose"]).is_some() {
+    if tools::find(&["docker-compose"]).is_some() {
         run_python("compose.py", "docker-compose");
     }
 }

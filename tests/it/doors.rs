@@ -71,6 +71,7 @@ fn the_built_in_secret_needs_a_login_and_admits_no_node_once_there_is_a_password
             operator.command(&[b"STRLEN", b"card"]).await.unwrap(),
             ringdove_core::resp::Reply::Integer(4)
         );
+        Ok(())
     });
     nodes.launch(1, "").lines.wait_for(CREATION);
     assert_eq!(nodes.all[0].status().unwrap().members.len(), 1);
@@ -119,7 +120,10 @@ fn the_level_of_a_cluster_with_a_password_waits_for_a_secret() {
     nodes.assert_all("AUTH hush; GET card", "4111");
     // The nodes still accept the built-in secret, but it opens nothing.
     let config = ClientConfig::new([nodes.all[0].quic.to_string()]);
-    assert!(matches!(block_on(Client::connect(config)), Err(Error::NotAuthorised(_))));
+    block_on(async {
+        assert!(matches!(Client::connect(config).await, Err(Error::NotAuthorised(_))));
+        Ok(())
+    });
     nodes.has_secret = false;
     nodes.launch(3, "").lines.wait_for(CREATION);
 }

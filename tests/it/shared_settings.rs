@@ -108,7 +108,7 @@ impl Nodes {
     /// Waits until a node reports a finding of this kind, and returns its summary.
     pub fn finding(&self, index: usize, kind: &str) -> String {
         let find = || {
-            let findings = self.all[index].status()?.findings;
+            let findings = self.all[index].status()?.findings.unwrap_or_default();
             findings
                 .iter()
                 .find(|it| it.kind == kind)

@@ -71,7 +71,7 @@ FAULTS = {
 for kind in """
     AddressShared CertificateExpired DataLost DatabaseOutgrows ImportStalled LimitExceeded LinkBroken LinkLossy LockStuck LocksContended
     MemberQuarantined MemoryLimitNear MemoryLimitRaised MtuTooSmall NoRoomToRebuild OperatorNeeded PartitionOutgrows PasswordsDiffer PeersRefuse
-    PreviousSecret QuicPortOpen ReplicasRefused TimeoutTooShort WritesRefused
+    PreviousSecret QuicPortOpen ReplicasRefused SettingsDiffer TimeoutTooShort UpgradeStepMissing WritesRefused
 """.split():
     HEALTHY[f'finding{{kind="{kind}"}}'] = 0
     FAULTS[kind] = {f'finding{{kind="{kind}"}}': 1}

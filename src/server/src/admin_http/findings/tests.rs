@@ -93,10 +93,12 @@ fn each_fault_has_its_finding_and_no_other() {
         ("StandbyUnverified", |it| standby(it).equal_age_ms = Some(900_000)),
         ("StandbyWarns", |it| standby(it).warnings.push("a user is missing".into())),
         ("QuicPortOpen", |it| it.setup.is_quic_open = true),
+        ("UpgradeStepMissing", |it| it.setup.missing_step = Some(Default::default())),
         ("PasswordsDiffer", |it| {
             it.setup.members_with_password.push("a".into());
             it.setup.members_without_password.push("b".into());
         }),
+        ("SettingsDiffer", |it| it.setup.disagreements.push(Default::default())),
         ("PreviousSecret", |it| it.setup.accepts_previous_secret = true),
         ("CertificateExpires", |it| it.certificate_left_s = Some(86_400)),
         ("InvariantBroken", |it| _ = it.counters.insert("invariant_alarms".into(), 1)),
