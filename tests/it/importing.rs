@@ -1,5 +1,6 @@
 //! Tests `ringdove import` against real servers of Redis and Valkey.
 
+use crate::guarded_copies::secret;
 use crate::redis_source::{DEADLINE, Source, assert_same, load_library, run};
 use ringdove::types::Reply;
 use ringdove_testkit::child::Child;
@@ -303,8 +304,10 @@ fn follow_recording(version: u32, writes: &[&str], node: &Process, flags: &[&str
     let url: String = format!("redis://{}", listener.local_addr().expect("an address"));
     let import = Import { child: Child::start(command(&url, node, flags).args(["--follow", "--over"])) };
     let info: String = format!("redis_version:8.8.0\r\nmodule:name=ReJSON,ver={version},api=1\r\n");
-    let head: String =
-        format!("+PONG\r\n${}\r\n{info}\r\n+OK\r\n+OK\r\n+FULLRESYNC a 0\r\n$18\r\nREDIS0011", info.len());
+    let head: String = format!(
+        "+PONG\r\n${}\r\n{info}\r\n*0\r\n+OK\r\n+OK\r\n+FULLRESYNC a 0\r\n$18\r\nREDIS0011",
+        info.len()
+    );
     let mut bytes: Vec<u8> = [head.as_bytes(), b"\xff", &[0; 8]].concat();
     bytes.extend(writes.iter().flat_map(|write| encode(&write.split(' ').collect::<Vec<_>>())));
     let (mut stream, _) = listener.accept().expect("the import connects");
@@ -405,22 +408,24 @@ fn the_source_may_require_tls_and_a_password() {
         &mut client,
         &["SET key 1", "ACL SETUSER mover on >s3cr@t +psync +replconf", "CONFIG SET requirepass other"],
     );
-    let cluster = Cluster::start(1);
+    let (_secret, secret) = secret();
+    let cluster = Cluster::with_flags(1, &["--secret-file", &secret]);
     let import = |credentials: &str, flags: &[&str]| {
-        command(&format!("rediss://{credentials}127.0.0.1:{port}"), &cluster.nodes[0], flags)
+        let flags: Vec<&str> = [flags, &["--secret-file", &secret]].concat();
+        command(&format!("rediss://{credentials}127.0.0.1:{port}"), &cluster.nodes[0], &flags)
     };
     let tls = ["--over", "--cacert", &cert, "--cert", &cert, "--key", &key];
     assert_ends(&mut import("", &[]), 1, "--cacert");
     assert_ends(&mut import("", &tls), 1, "--password-file");
     let said = assert_ends(&mut import("mover:mistyped@", &tls), 1, "WRONGPASS");
     assert!(!said.contains("mistyped"), "{said}");
-    assert_ends(&mut import("mover:s3cr%40t@", &tls), 0, "imported 1 keys");
     assert_ends(import("", &tls).env("REDISCLI_AUTH", "other"), 0, "imported 1 keys");
+    assert_ends(&mut import("mover:s3cr%40t@", &tls), 0, "imported 1 keys");
     let password = file("password", "s3cr@t\n");
     assert_ends(
         import("", &tls).args(["--user", "mover", "--password-file", &password]),
         0,
         "imported 1 keys",
     );
-    assert_eq!(run(&mut cluster.connect(0), &["EXISTS key"]), Reply::Integer(1));
+    assert_eq!(run(&mut cluster.connect(0), &["AUTH other", "EXISTS key"]), Reply::Integer(1));
 }

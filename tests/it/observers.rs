@@ -64,6 +64,7 @@ fn both_clusters_show_the_state_of_an_import() {
     let _permit = permit();
     let (source, standby) = (node(&["--partitions", "4"]), node(&["--partitions", "4"]));
     source.connect().words("ACL SETUSER annabel on >word +@all ~*").unwrap();
+    standby.connect().words("ACL SETUSER own on >word").unwrap();
     let _import = Child::start(&mut command(&["import", &url(&source), "--follow"], &standby));
     let followed: &str = &format!("followed by {}, with a lag of", standby.quic);
     for (at, part) in [(&standby, "last found equal"), (&standby, "annabel"), (&source, followed)] {

@@ -3,12 +3,29 @@
 use crate::{Failure, block_on};
 use clap::Args;
 use ringdove_client::pki::{Role, Trust};
+use ringdove_client::quic::hello::Login;
 use ringdove_client::{Client, ClientConfig};
+use ringdove_core::acl::DEFAULT_USER;
 use ringdove_core::resp::Reply;
-use ringdove_server::config::{self, Credentials, HostPort, Millis, NodeAccess};
+use ringdove_server::config::{self, Credentials, HostPort, Millis, NodeAccess, Password};
+use std::os::unix::ffi::OsStringExt;
 use std::path::PathBuf;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
+
+/// The variable with the password. A node refuses a variable for a password that begins with `RINGDOVE_`.
+const PASSWORD_VARIABLE: &str = "RINGDOVECLI_AUTH";
+const LOGIN_ADVICE: &str = "Log in with --password-file or RINGDOVECLI_AUTH, and with --user for another user than `default`. \
+    In an import or an export, the flags for the cluster at --quic are --cluster-password-file and --cluster-user";
+
+/// Renames the flags of the cluster's login, for a subcommand that has `--user` and `--password-file` for another server.
+pub fn renamed_login(flag: clap::Arg) -> clap::Arg {
+    match flag.get_id().as_str() {
+        "cluster_user" => flag.long("cluster-user"),
+        "cluster_password_file" => flag.long("cluster-password-file"),
+        _ => flag,
+    }
+}
 
 /// How to reach the cluster.
 #[derive(Args, Clone)]
@@ -22,6 +39,13 @@ pub struct Connection {
     /// Directory with ca.pem, client.pem and client.key, instead of a secret (or RINGDOVE_CERTS)
     #[arg(long, value_name = "DIR", value_parser = config::path(), help_heading = "Connection")]
     certs: Option<PathBuf>,
+    /// Log in to the cluster as this user, whose permissions then apply [default: `default`, and only if a node demands a login]
+    #[arg(id = "cluster_user", long = "user", value_name = "NAME", help_heading = "Connection")]
+    user: Option<String>,
+    /// File with that user's password (or the password itself in RINGDOVECLI_AUTH) [default: the require-pass-file of this machine's
+    /// node]
+    #[arg(id = "cluster_password_file", long = "password-file", value_name = "FILE", value_parser = config::path(), help_heading = "Connection")]
+    password_file: Option<PathBuf>,
     /// Configuration file of this machine's node, which supplies the address and the credentials that no flag gives [default:
     /// RINGDOVE_CONFIG, or /etc/ringdove/ringdove.toml if it exists]
     #[arg(long, value_name = "FILE", value_parser = config::path(), help_heading = "Connection")]
@@ -29,6 +53,9 @@ pub struct Connection {
     /// How long to keep retrying before the command fails
     #[arg(long, value_name = "TIME", default_value = "10s", help_heading = "Connection")]
     timeout: Millis,
+    /// The login at the source of an import, which is valid in this cluster once the source's users have been copied.
+    #[arg(skip)]
+    source_login: Option<Login>,
     #[arg(skip)]
     local_node: OnceLock<Result<Arc<NodeAccess>, String>>,
 }
@@ -36,9 +63,53 @@ pub struct Connection {
 impl Connection {
     /// The configuration of a client.
     ///
-    /// Fails if the secret or the certificates can't be used.
+    /// Fails if the secret, the certificates or the password can't be used.
     pub fn config(&self) -> Result<ClientConfig, Failure> {
-        Ok(ClientConfig::new(self.addresses()).trust(self.trust()?).deadline(self.timeout()))
+        let trust: Trust = self.trust()?;
+        let is_built_in: bool = trust.is_development();
+        let mut config: ClientConfig =
+            ClientConfig::new(self.addresses()).trust(trust).deadline(self.timeout());
+        let mut login: Option<Login> = self.given_login()?;
+        if self.user.is_some() {
+            let Login { user, password } =
+                login.take().ok_or_else(|| Failure(format!("the user has no password. {LOGIN_ADVICE}")))?;
+            config = config.login(user, password);
+        }
+        if !is_built_in {
+            return Ok(config);
+        }
+        // A login that no node has demanded could fail, or could cost the client its right to take backups.
+        let mut advice: String = LOGIN_ADVICE.to_owned();
+        if login.is_none()
+            && self.user.is_none()
+            && let Some(file) = self.local_node().ok().and_then(|node| node.require_pass_file.as_deref())
+        {
+            match Password::read_again(file) {
+                Ok(password) => login = Some(self.login_with(password.expose().to_vec())),
+                Err(why) => advice += &format!(". The password of this machine's node cannot be used: {why}"),
+            }
+        }
+        Ok(config.spare_logins(login.into_iter().chain(self.source_login.clone()).collect(), advice))
+    }
+
+    /// The login with the password that a flag or the environment gives.
+    fn given_login(&self) -> Result<Option<Login>, Failure> {
+        let password: Option<Vec<u8>> = match &self.password_file {
+            Some(file) => Some(Password::read(file).map_err(Failure)?.expose().to_vec()),
+            None => {
+                std::env::var_os(PASSWORD_VARIABLE).filter(|text| !text.is_empty()).map(OsStringExt::into_vec)
+            }
+        };
+        Ok(password.map(|password| self.login_with(password)))
+    }
+
+    fn login_with(&self, password: Vec<u8>) -> Login {
+        Login { user: self.user.as_deref().unwrap_or(DEFAULT_USER).to_owned(), password }
+    }
+
+    /// A copy of these settings that also tries the login of an import's source, if a node demands a login.
+    pub fn with_source_login(&self, source_login: Option<Login>) -> Connection {
+        Connection { source_login, ..self.clone() }
     }
 
     /// The settings of this machine's node, which are read when they are first needed.
@@ -51,7 +122,7 @@ impl Connection {
     /// Loads the credentials named by the flags, or else by the settings of this machine's node.
     ///
     /// Fails if the secret or the certificates can't be used, or if those settings are needed and invalid.
-    pub fn trust(&self) -> Result<Trust, Failure> {
+    fn trust(&self) -> Result<Trust, Failure> {
         if self.quic.is_empty() {
             self.local_node()?;
         }
@@ -72,21 +143,26 @@ impl Connection {
         Connection { quic: vec![quic], ..self.clone() }
     }
 
-    /// A copy of these settings for another cluster, with that cluster's secret file or certificates if either is given.
+    /// A copy of these settings for the source of an import, with that cluster's secret file or certificates if either is given.
+    /// The import logs in there only if a node demands a login.
     pub fn to_cluster(
         &self,
         quic: Vec<HostPort>,
         credentials: (Option<PathBuf>, Option<PathBuf>),
-    ) -> Connection {
-        match credentials {
-            (None, None) => Connection { quic, ..self.clone() },
-            (secret_file, certs) => Connection { quic, secret_file, certs, ..self.clone() },
-        }
+    ) -> Result<Connection, Failure> {
+        let source_login: Option<Login> = self.source_login.clone().or(self.given_login()?);
+        let source = Connection { quic, user: None, password_file: None, source_login, ..self.clone() };
+        Ok(match credentials {
+            (None, None) => source,
+            (secret_file, certs) => Connection { secret_file, certs, ..source },
+        })
     }
 
     /// Whether a flag names a QUIC address or credentials.
     pub fn is_given(&self) -> bool {
-        !self.quic.is_empty() || self.secret_file.is_some() || self.certs.is_some()
+        !self.quic.is_empty()
+            || self.user.is_some()
+            || [&self.secret_file, &self.certs, &self.password_file].iter().any(|path| path.is_some())
     }
 
     /// The given addresses, or that of this machine's node.
@@ -94,7 +170,7 @@ impl Connection {
         self.addresses().join(", ")
     }
 
-    /// The given addresses, or that of this machine's node, as a list. The list is empty only if [`trust`](Self::trust) fails.
+    /// The given addresses, or that of this machine's node, as a list. The list is empty only if [`config`](Self::config) fails.
     pub fn addresses(&self) -> Vec<String> {
         match self.quic.as_slice() {
             [] => self.local_node().into_iter().map(|node| node.quic.to_string()).collect(),

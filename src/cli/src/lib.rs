@@ -144,6 +144,7 @@ enum Command {
     ///
     /// A cluster that imports a ringdove cluster is a standby: it serves reads, and refuses other writes. Such an import
     /// continues when it is started again. To switch over, run `ringdove promote`.
+    #[command(mut_args = client::renamed_login)]
     Import(WithConnection<import::ImportArgs>),
     /// Copy a running cluster to an empty Redis or Valkey
     ///
@@ -153,6 +154,7 @@ enum Command {
     ///
     /// The export needs about as much memory as one copy of all data. To continue an interrupted export, repeat the command. Keep
     /// clients away from the server until the export has finished.
+    #[command(mut_args = client::renamed_login)]
     Export(WithConnection<export::ExportArgs>),
     /// Open a standby cluster for writes, in place of its source
     ///

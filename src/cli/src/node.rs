@@ -268,6 +268,8 @@ async fn orphaned(watched: bool) {
 struct Hints {
     /// The credentials for QUIC connections to this cluster.
     credentials: &'static str,
+    /// The login that the built-in secret needs, if the node's settings demand a password.
+    login: &'static str,
     redis_cli: String,
     keeps_data: bool,
 }
@@ -286,13 +288,19 @@ impl Hints {
             RespTls::Files { .. } => " --tls",
         };
         let password = if config.require_pass.is_some() { " --askpass" } else { "" };
-        Hints { credentials, redis_cli: format!("{tls}{password}"), keeps_data: config.data.is_some() }
+        let login: &str = match (&config.acl_file, &config.require_pass) {
+            _ if !config.credentials.is_development() => "",
+            (Some(_), _) => " --user NAME --password-file FILE",
+            (None, Some(_)) => " --password-file FILE",
+            (None, None) => "",
+        };
+        Hints { credentials, login, redis_cli: format!("{tls}{password}"), keeps_data: config.data.is_some() }
     }
 
     /// The hints for a user at the terminal.
     fn welcome(&self, at: &Listening) -> String {
         let Listening { resp, quic, admin, .. } = at;
-        let Hints { credentials, redis_cli, keeps_data } = self;
+        let Hints { credentials, login, redis_cli, keeps_data } = self;
         let (host, port) = (resp.ip(), resp.port());
         // The other node keeps its data in the same way as this one. Only a fixed port gives it a default directory.
         let another: String = match (quic.ip().is_loopback(), keeps_data) {
@@ -304,15 +312,19 @@ impl Hints {
             (false, true) => "--quic ITS-ADDRESS:7379".to_owned(),
             (false, false) => "--quic ITS-ADDRESS:7379 --in-memory".to_owned(),
         };
+        let add: String = match login.is_empty() {
+            true => format!("ringdove node --seed {quic} {another}{credentials}"),
+            false => "first restart this node with --secret-file, because several nodes with passwords need a secret".to_owned(),
+        };
         let stop = match keeps_data {
             true => "Ctrl-C; the data is kept for the next start",
             false => "Ctrl-C hands its partitions over first; a second one exits at once",
         };
         format!(
             "  talk to it   redis-cli -h {host} -p {port}{redis_cli}\n\
-             \x20              ringdove get KEY --quic {quic}{credentials}\n\
+             \x20              ringdove get KEY --quic {quic}{credentials}{login}\n\
              \x20 look at it   http://{admin}/   or: ringdove status --admin {admin}\n\
-             \x20 add a node   ringdove node --seed {quic} {another}{credentials}\n\
+             \x20 add a node   {add}\n\
              \x20 stop it      {stop}",
         )
     }

@@ -4,11 +4,12 @@ use crate::progress::Progress;
 use crate::screen::report;
 use ringdove_client::{Client, Error as ClientError};
 use ringdove_core::ids::PartitionId;
-use ringdove_core::observer::Request;
+use ringdove_core::observer::{HOME, Request};
 use ringdove_core::resp::Reply;
 use ringdove_core::text::visible;
-use ringdove_observer::{Error, Event, Host, Link, Observer};
+use ringdove_observer::{Error, Event, Guarded, Host, Link, Observer};
 use ringdove_server::config::ByteSize;
+use ringdove_server::node::status_requests::STATUS;
 use std::cell::{Cell, RefCell};
 use std::time::{Duration, Instant};
 use time::UtcDateTime;
@@ -34,7 +35,24 @@ pub struct ClientLink(pub Client);
 impl Link for ClientLink {
     async fn call(&self, partition: PartitionId, request: &Request) -> Result<Vec<u8>, Error> {
         let [name, number, payload] = &request.to_args(partition);
-        match self.0.call_partition(partition, &[name, number, payload]).await {
+        self.send(partition, &[name, number, payload]).await
+    }
+
+    async fn guarded(&self) -> Result<Guarded, Error> {
+        let json: Vec<u8> = self.send(HOME, &[STATUS]).await?;
+        let setup = crate::status::parse(&json).map_err(|failure| Error::Failed(failure.0))?.setup;
+        match (setup.members_with_password.len(), setup.members_without_password.len()) {
+            (0, 0) => Err(Error::Unavailable("the node does not know its users yet".to_owned())),
+            (0, _) => Ok(Guarded::Nowhere),
+            (_, 0) => Ok(Guarded::Everywhere),
+            _ => Ok(Guarded::InPart),
+        }
+    }
+}
+
+impl ClientLink {
+    async fn send(&self, partition: PartitionId, command: &[&[u8]]) -> Result<Vec<u8>, Error> {
+        match self.0.call_partition(partition, command).await {
             Ok(Reply::Bulk(payload)) => Ok(payload),
             Ok(_) => Ok(Vec::new()),
             Err(error) if error.needs_upgrade() => Err(Error::OlderCluster),
@@ -86,7 +104,10 @@ impl Host for Terminal {
     }
 
     fn report(&self, event: Event<'_>) {
-        let was_current: bool = self.is_current.replace(matches!(event, Event::AtCut(_)));
+        let was_current: bool = match event {
+            Event::UsersCopied(_) => self.is_current.get(),
+            _ => self.is_current.replace(matches!(event, Event::AtCut(_))),
+        };
         match event {
             Event::AtCut(_) if was_current => {}
             Event::AtCut(cut) => {
@@ -106,6 +127,9 @@ impl Host for Terminal {
             Event::Waiting(why) if was_current => self.say(&format!("waiting for {}", visible(why))),
             Event::Waiting(why) => {
                 self.progress.borrow_mut().state(|| format!("waiting for {}", visible(why)))
+            }
+            Event::UsersCopied(count) => {
+                self.say(&format!("copied the source's users; the cluster now has {count}"))
             }
             Event::SwitchFailed(why) => self.say(&format!("the switch has failed: {why}")),
             Event::Warning(what) => self.say(&format!("warning: {}", visible(what))),

@@ -5,7 +5,8 @@ use crate::Failure;
 use crate::client::Connection;
 use bytes::{Buf, BytesMut};
 use futures_util::future::join_all;
-use ringdove_client::quic::{ClientConnection, ClientDialer};
+use ringdove_client::client::Dialer;
+use ringdove_client::quic::{ClientConnection, DialError};
 use ringdove_core::client_wire::{FromNode, Outcome, RequestHead, frame};
 use ringdove_core::ids::{MapId, NodeId};
 use ringdove_core::resp::{Reply, ReplyLimits};
@@ -25,7 +26,7 @@ const FRAME_BYTES_MAX: usize = 16 << 20;
 
 /// A connection to one node. It never reconnects, so it ends when the node's process does.
 pub struct OneNode {
-    dialer: ClientDialer,
+    dialer: Dialer,
     link: ClientConnection,
     input: BytesMut,
 }
@@ -57,17 +58,13 @@ impl OneNode {
         patience: Duration,
     ) -> Result<OneNode, Failure> {
         let name = connection.seeds();
-        let dialer =
-            ClientDialer::bind(&connection.trust()?, rand::random(), "")?.silence_max(connection.timeout());
+        let dialer: Dialer = Dialer::bind(&connection.config()?.silence_max(connection.timeout()))?;
         let addresses = resolve(&name).await?;
         let began = Instant::now();
         loop {
-            let dial = async |address: &SocketAddr| match timeout(DIAL_TIME, dialer.connect(*address)).await {
-                Ok(dialled) => dialled.map_err(|error| format!("{address}: {error}")),
-                Err(_) => Err(format!("{address}: no answer")),
-            };
+            let dial = async |address: &SocketAddr| timeout(DIAL_TIME, dialer.connect(*address)).await;
             let links = join_all(addresses.iter().map(dial)).await;
-            let nodes = links.iter().map(|link| link.as_ref().ok().map(|link| link.hello.node));
+            let nodes = links.iter().map(|link| Some(link.as_ref().ok()?.as_ref().ok()?.hello.node));
             if must_be_unique && !is_one_node(&addresses.iter().copied().zip(nodes).collect::<Vec<_>>()) {
                 let addresses: Vec<String> = addresses.iter().map(SocketAddr::to_string).collect();
                 return Err(Failure(format!(
@@ -76,12 +73,17 @@ impl OneNode {
                     addresses.join(", ")
                 )));
             }
-            let mut reasons = Vec::new();
-            for link in links {
+            let (mut reasons, mut refusal): (Vec<String>, Option<String>) = (Vec::new(), None);
+            for (address, link) in addresses.iter().zip(links) {
                 match link {
-                    Ok(link) => return Ok(OneNode { dialer, link, input: BytesMut::new() }),
-                    Err(reason) => reasons.push(reason),
+                    Ok(Ok(link)) => return Ok(OneNode { dialer, link, input: BytesMut::new() }),
+                    Ok(Err(DialError::Login(why))) => refusal = Some(format!("{address}: {why}")),
+                    Ok(Err(error)) => reasons.push(format!("{address}: {error}")),
+                    Err(_) => reasons.push(format!("{address}: no answer")),
                 }
+            }
+            if let Some(refusal) = refusal {
+                return Err(Failure(refusal));
             }
             if began.elapsed() >= patience {
                 return Err(Failure(format!("the node could not be reached: {}", reasons.join("; "))));

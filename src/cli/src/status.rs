@@ -26,9 +26,9 @@ const MIGRATIONS_SHOWN: usize = 12;
 
 #[derive(clap::Args)]
 pub struct StatusArgs {
-    /// Any node's admin address, which needs no secret. It is used unless --quic, --secret-file or --certs is given [default: that of this
+    /// Any node's admin address, which needs no secret. It is used unless a flag gives a QUIC address or credentials [default: that of this
     /// machine's node, or 127.0.0.1:9379]
-    #[arg(long, value_name = "HOST:PORT", conflicts_with_all = ["quic", "secret_file", "certs"])]
+    #[arg(long, value_name = "HOST:PORT", conflicts_with_all = ["quic", "secret_file", "certs", "cluster_user", "cluster_password_file"])]
     admin: Option<HostPort>,
     /// Print the JSON response of /v1/cluster
     #[arg(long)]

@@ -41,9 +41,14 @@ fn explained(mut error: clap::Error) -> clap::Error {
             return clap::Error::raw(ErrorKind::UnknownArgument, reason + "\n");
         }
         if let Some(place) = place_of_secret(name) {
+            let of_client: &str = if place.contains("password") {
+                ", and other subcommands than `node` take --password-file"
+            } else {
+                ""
+            };
             let reason = format!(
                 "there is no --{name}, because every user of this machine can see command-line \
-                    arguments: {place}\n"
+                    arguments: {place}{of_client}\n"
             );
             return clap::Error::raw(ErrorKind::UnknownArgument, reason);
         }

@@ -108,6 +108,8 @@ pub enum Change {
     Copied(ImportId),
     /// Like [`Change::Role`], for an import. Only this change makes a cluster with key groups a standby.
     Claim(RoleChange),
+    /// Replaces the users of a cluster that is no standby, for an import from Redis. Nodes of version 0.5.0 refuse this change.
+    OwnUsers(Vec<Arc<User>>),
 }
 
 impl Request {

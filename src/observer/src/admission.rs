@@ -24,7 +24,7 @@ pub struct Options {
     pub replaces: bool,
     /// Whether to replace the contents of a standby whose import has stopped because the source has lost data.
     pub accepts_loss: bool,
-    /// Whether the target gets the source's users.
+    /// Whether the target gets the source's users even if it has users or a password of its own.
     pub copies_users: bool,
 }
 
@@ -137,15 +137,14 @@ async fn change_role(target: &impl Link, host: &impl Host, change: RoleChange) -
     insist((target, "the target"), host, HOME, &Request::Change(Change::Claim(change))).await
 }
 
-/// Makes the target a standby of the observer's source, or takes over from an earlier import. Returns the ids of the standby and
-/// of the import.
+/// Makes the target a standby of the observer's source, or takes over from an earlier import. `status` is the target's. Returns the
+/// ids of the standby and of the import.
 pub(crate) async fn claim<L: Link>(
     observer: &Observer<'_, L, impl Host>,
-    target: &L,
+    (target, mut status): (&L, Status),
     options: &Options,
 ) -> Result<(ImportId, ImportId), Error> {
     let (host, (latest, _)) = (observer.source.host, observer.latest());
-    let mut status: Status = status_of(target, host).await?;
     loop {
         match claim_from(status, observer, target, options).await {
             Err(Error::Fenced) => host.sleep(RETRY_US).await,

@@ -23,7 +23,9 @@ use crate::promotion;
 use crate::reports::{News, Reports, Resume};
 use crate::slots::Layouts;
 use crate::standby::Standby;
+use crate::users::{self, SourceUsers};
 use futures_util::future::maybe_done;
+use ringdove_core::acl::User;
 use ringdove_core::fixed_settings::FixedSettings;
 use ringdove_core::mutants::Mutant;
 use ringdove_core::observer::{Change, Cut, CutMode, HOME, Phase, Request, Status, Totals};
@@ -32,6 +34,7 @@ use std::cell::Cell;
 use std::future::poll_fn;
 use std::pin::pin;
 use std::rc::Rc;
+use std::sync::Arc;
 use std::task::Poll;
 
 /// The shortest time between two cuts.
@@ -93,15 +96,25 @@ impl<'a, L: Link, H: Host> Follower<'a, L, H> {
         options: Options,
     ) -> Result<Follower<'a, L, H>, Error> {
         let mut observer: Observer<'a, L, H> = Observer::new(source, host).await?;
-        let own: Cut = Cuts::default().look(target, host).await?;
+        let mut first = Cuts::default();
+        let own: Cut = first.look(target, host).await?;
         let layouts = Layouts::of(observer.latest().0, &own);
         let settings: [FixedSettings; 2] =
             [FixedSettings::of_cut(observer.latest().0), FixedSettings::of_cut(&own)];
         for difference in &settings[0].differences(&settings[1]) {
             host.report(Event::Warning(difference));
         }
-        let (since, import) = admission::claim(&observer, target, &options).await?;
+        let before: Status = admission::status_of(target, host).await?;
+        let copied_users: Vec<u64> =
+            before.role.standby_id().and(Resume::of(&before)).unwrap_or_default().checks.copied_users;
+        // A target that would stay open is refused before it becomes a standby.
+        let own_users: &[Arc<User>] = &first.definitions.users;
+        let may_replace: bool = options.copies_users || users::are_copied(own_users, &copied_users);
+        let source_users: SourceUsers = SourceUsers::of(source, &observer.definitions().users).await?;
+        source_users.plan((target, host), own_users, may_replace).await?;
+        let (since, import) = admission::claim(&observer, (target, before), &options).await?;
         let mut reports = Reports::new(admission::status_of(target, host).await?, host.now_us());
+        reports.resume.checks.copied_users = copied_users;
         reports.findings.warnings.extend(settings[0].danger(&settings[1]));
         let standby = Standby::begin((target, host), (import, &reports.status), layouts).await?;
         let (mut looks, comparison, is_committed): (Cuts, _, _) = Default::default();
@@ -277,23 +290,67 @@ impl<'a, L: Link, H: Host> Follower<'a, L, H> {
         self.comparison = Comparison::default();
         self.host.report(Event::Copying { percent, bytes });
         self.report(News::Nothing).await?;
-        self.standby.prepare_for(&self.observer, self.options.copies_users).await?;
+        self.follow_users().await?;
+        self.standby.prepare_for(&self.observer).await?;
         self.observer.copy(&self.standby).await
+    }
+
+    /// Updates the standby's users if those of the source have changed.
+    async fn follow_users(&mut self) -> Result<(), Error> {
+        if self.standby.source_users.as_ref() == Some(&self.observer.definitions().users) {
+            return Ok(());
+        }
+        let users: Vec<Arc<User>> = self.observer.definitions().users.clone();
+        if self.options.copies_users
+            || !users.is_empty()
+            || !self.reports.resume.checks.copied_users.is_empty()
+        {
+            self.looks.look(self.standby.link, self.host).await?;
+            self.guard_standby(self.options.copies_users).await?;
+        }
+        self.standby.source_users = Some(users);
+        Ok(())
+    }
+
+    /// Copies the source's users, unless the last look at the standby has shown users of its own and `replaces` is false. Fails if
+    /// only the source would demand a password.
+    async fn guard_standby(&mut self, replaces: bool) -> Result<(), Error> {
+        let (own, copies) = (&self.looks.definitions.users, &mut self.reports.resume.checks.copied_users);
+        let source: SourceUsers =
+            SourceUsers::of(self.observer.source.link, &self.observer.definitions().users).await?;
+        let may_replace: bool = replaces || users::are_copied(own, copies);
+        let Some(new) = source.plan((self.standby.link, self.host), own, may_replace).await? else {
+            return Ok(());
+        };
+        users::note_copy(&new, copies);
+        if new != *own {
+            // The digest is stored first, so that the next import recognizes the copy whenever this one dies.
+            self.report(News::Nothing).await?;
+            let count: usize = new.len();
+            self.standby
+                .insist::<()>(HOME, &Request::Change(Change::Users(self.standby.import, new)))
+                .await?;
+            self.host.report(Event::UsersCopied(count));
+        }
+        Ok(())
     }
 
     /// Applies the records up to the cut that the observer has reached.
     async fn apply_cut(&mut self) -> Result<(), Error> {
         self.is_committed.set(true);
         self.reports.problem = None;
+        self.follow_users().await?;
         if self.observer.has_records() || !self.standby.has_catalog_of(&self.observer) {
             if self.reports.phase == Phase::AtCut {
                 self.reports.phase = Phase::Applying;
             }
             self.report(News::Nothing).await?;
             self.check_standby().await?;
+            // A standby that has restarted may have lost the users again.
+            self.follow_users().await?;
         }
         self.reports.resume.checks.digest = None;
-        self.standby.prepare_for(&self.observer, self.options.copies_users).await?;
+        self.standby.prepare_for(&self.observer).await?;
         self.observer.deliver(&self.standby).await?;
         if self.standby.end_shortage() {
             // This removes the staged values whose deletes were given up.
@@ -380,6 +437,8 @@ impl<'a, L: Link, H: Host> Follower<'a, L, H> {
         warnings.extend(FixedSettings::of_cut(cut).danger(&FixedSettings::of_cut(&own)));
         warnings.extend(self.early_expiry());
         warnings.extend(is_source_damaged.then(|| SOURCE_DAMAGED.to_owned()));
+        // Passwords of single nodes, and changes at the standby, come with no cut.
+        self.guard_standby(false).await?;
         let known: Vec<String> = std::mem::replace(&mut self.reports.findings.warnings, warnings.clone());
         warnings.retain(|warning| !known.contains(warning));
         warnings.iter().for_each(|warning| self.host.report(Event::Warning(warning)));

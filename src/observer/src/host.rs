@@ -1,5 +1,6 @@
 //! What the driver provides: the links to the clusters, a clock, and a place for reports.
 
+use crate::users::Guarded;
 use futures_util::future::{Either, select};
 use ringdove_core::ids::{Level, PartitionId};
 use ringdove_core::level::PREVIOUS_RELEASE;
@@ -64,6 +65,14 @@ pub trait Link {
     /// # Errors
     /// If the request was refused, or has not been answered in time.
     async fn call(&self, partition: PartitionId, request: &Request) -> Result<Vec<u8>, Error>;
+
+    /// Which members demand a password. A node may have a password that no cut shows.
+    ///
+    /// # Errors
+    /// As for [`Link::call`].
+    async fn guarded(&self) -> Result<Guarded, Error> {
+        Ok(Guarded::Nowhere)
+    }
 }
 
 /// Sends a request, and decodes the reply.
@@ -94,6 +103,8 @@ pub enum Event<'a> {
     Waiting(&'a str),
     /// A planned switch has failed for this reason, and the source accepts writes again.
     SwitchFailed(&'a str),
+    /// The target's users have been replaced by this many.
+    UsersCopied(usize),
     /// The clusters differ in this way, which an operator should know.
     Warning(&'a str),
 }

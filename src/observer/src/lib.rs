@@ -17,6 +17,7 @@
 //! | `entries.rs` | A copy in memory, for the sink of an export |
 //! | `standby.rs` | The sink that writes to a cluster with any number of partitions |
 //! | `admission.rs` | Whether an import may make a cluster its standby |
+//! | `users.rs` | Whether the target of an import gets the source's users |
 //! | `reports.rs` | What an import stores in the standby for operators and for its successor |
 //! | `comparison.rs` | The differences between a standby and its source |
 //! | `damage.rs` | Whether a standby has lost records |
@@ -48,6 +49,7 @@ mod reports;
 mod slots;
 mod source;
 mod standby;
+mod users;
 
 pub use admission::Options;
 pub use copy::{Piece, Sink};
@@ -59,3 +61,4 @@ pub use observer::Observer;
 pub use pace::{Pace, ROUND_US};
 pub use pause::Pause;
 pub use promotion::{Opened, promote, request_switch};
+pub use users::{Guarded, SourceUsers, demands_password};

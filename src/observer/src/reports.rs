@@ -27,6 +27,9 @@ pub(crate) struct Checks {
     pub has_standby_lost: bool,
     /// Whether the source has lost records that this standby has.
     pub has_source_lost: bool,
+    /// The digests of the last sets of users that imports have given to the standby. Any other users are the standby's own.
+    #[serde(with = "appended")]
+    pub copied_users: Vec<u64>,
 }
 
 impl Resume {

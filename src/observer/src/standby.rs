@@ -5,6 +5,7 @@ use crate::host::{Error, Event, Host, Link, RETRY_US, insist, run_all};
 use crate::observer::Observer;
 use crate::slots::{Claim, Layouts, Origins};
 use futures_util::future::try_join_all;
+use ringdove_core::acl::User;
 use ringdove_core::database::home_slot;
 use ringdove_core::ids::{Incarnation, MapId, PartitionId, SLOT_COUNT, Sequence, Slot, Version};
 use ringdove_core::key_groups::{KeyGroups, stray_warning};
@@ -19,6 +20,7 @@ use ringdove_store::record::{self, Effect};
 use serde::de::DeserializeOwned;
 use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 
 /// A request ends after the piece that brings it to this size.
 const BATCH_BYTES: usize = 128 << 10;
@@ -62,6 +64,8 @@ pub(crate) struct Standby<'a, L, H> {
     source_size: SourceSize,
     /// What the standby has been given.
     catalog: Option<(Schema, Definitions)>,
+    /// The users of the source for which the import has last decided what the standby gets.
+    pub source_users: Option<Vec<Arc<User>>>,
     origins: RefCell<Origins>,
     /// Whether the import has warned about a key that a hash tag puts outside its group.
     has_stray: Cell<bool>,
@@ -90,6 +94,7 @@ impl<'a, L: Link, H: Host> Standby<'a, L, H> {
             full_since_us,
             source_size,
             catalog: None,
+            source_users: None,
             has_stray: Cell::new(false),
             positions: RefCell::default(),
             origins: RefCell::new(Origins::unknown(partitions)),
@@ -134,16 +139,12 @@ impl<'a, L: Link, H: Host> Standby<'a, L, H> {
 
     /// Notes that the standby may have lost changes of its catalog.
     pub fn forget_catalog(&mut self) {
-        self.catalog = None;
+        (self.catalog, self.source_users) = (None, None);
     }
 
-    /// Gives the standby the source's schema, encodings and function libraries, and its users if `copies_users`. Notes the source's
-    /// size, by which a full standby decides whether it will have room again.
-    pub async fn prepare_for(
-        &mut self,
-        observer: &Observer<'a, L, H>,
-        copies_users: bool,
-    ) -> Result<(), Error> {
+    /// Gives the standby the source's schema, encodings and function libraries. Notes the source's size, by which a full standby
+    /// decides whether it will have room again.
+    pub async fn prepare_for(&mut self, observer: &Observer<'a, L, H>) -> Result<(), Error> {
         self.source_size = observer.latest().0.size();
         self.source_size.partition_bytes /= match self.layouts.differing_groups() {
             Some(_) => self.layouts.standby.partitions.into(),
@@ -154,14 +155,12 @@ impl<'a, L: Link, H: Host> Standby<'a, L, H> {
         }
         let (import, schema, new) = (self.import, observer.schema(), observer.definitions());
         let (old_schema, old) = self.catalog.as_ref().map(|(schema, old)| (schema, old)).unzip();
-        let changes: [Option<Change>; 4] = [
+        let changes: [Option<Change>; 3] = [
             (old_schema != Some(schema)).then(|| Change::Schema(import, schema.clone())),
             old.map_or(!new.encodings.is_empty(), |old| old.encodings != new.encodings)
                 .then(|| Change::Encodings(import, new.encodings.clone())),
             old.is_none_or(|old| old.libraries != new.libraries)
                 .then(|| Change::Libraries(import, new.libraries.clone())),
-            (copies_users && old.is_none_or(|old| old.users != new.users))
-                .then(|| Change::Users(import, new.users.clone())),
         ];
         for change in changes.into_iter().flatten() {
             self.insist::<()>(HOME, &Request::Change(change)).await?;

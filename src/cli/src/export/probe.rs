@@ -9,15 +9,14 @@ use crate::Failure;
 use crate::client::Connection;
 use crate::observing::{ClientLink, Terminal};
 use futures_util::stream::{FuturesUnordered, StreamExt};
-use ringdove_client::pki::Trust;
-use ringdove_client::quic::{DialError, connect_client};
+use ringdove_client::client::Dialer;
+use ringdove_client::quic::DialError;
 use ringdove_client::{Client, ClientConfig};
 use ringdove_core::role::ClusterRole;
 use ringdove_core::text::visible;
 use ringdove_observer::Error;
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
-use std::time::Duration;
 
 enum Answer {
     Silence,
@@ -27,20 +26,18 @@ enum Answer {
 
 /// Asks the nodes at `--quic`, and the members that the marker names.
 pub struct Probe {
-    seeds: Vec<String>,
-    trust: Trust,
-    timeout: Duration,
+    connection: Connection,
 }
 
 impl Probe {
     pub fn new(connection: &Connection) -> Result<Probe, Failure> {
-        Ok(Probe { seeds: connection.addresses(), trust: connection.trust()?, timeout: connection.timeout() })
+        connection.config().map(|_| Probe { connection: connection.clone() })
     }
 
     /// Whether the cluster runs and has not retired in favour of the target. Fails if the nodes that answer cannot tell.
     pub async fn is_serving(&self, marker: &Marker, terminal: &Terminal) -> Result<bool, Error> {
         let mut addresses: BTreeSet<SocketAddr> = marker.members.iter().copied().collect();
-        for seed in &self.seeds {
+        for seed in self.connection.addresses() {
             // The name of a stopped node may no longer exist.
             addresses.extend(tokio::net::lookup_host(seed).await.into_iter().flatten());
         }
@@ -68,18 +65,21 @@ impl Probe {
     }
 
     async fn ask(&self, address: SocketAddr, marker: &Marker) -> Result<Answer, Failure> {
+        let config: ClientConfig =
+            self.connection.to(address.to_string().parse().map_err(Failure)?).config()?;
+        let dialer: Dialer = Dialer::bind(&config)?;
         let dial = async {
             loop {
-                match connect_client(address, &self.trust).await {
+                match dialer.connect(address).await {
                     Err(DialError::NoAnswer | DialError::Address(_)) => tokio::time::sleep(ROUND).await,
                     result => return result.map(drop),
                 }
             }
         };
-        let Ok(dialled) = tokio::time::timeout(self.timeout, dial).await else { return Ok(Answer::Silence) };
+        let Ok(dialled) = tokio::time::timeout(self.connection.timeout(), dial).await else {
+            return Ok(Answer::Silence);
+        };
         dialled?;
-        let config =
-            ClientConfig::new([address.to_string()]).trust(self.trust.clone()).deadline(self.timeout);
         let client: Client = Client::connect(config).await?;
         let view = client.view().await?;
         if view.members().is_empty() {

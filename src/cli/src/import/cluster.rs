@@ -38,15 +38,16 @@ fn parse(seeds: &str) -> Result<Vec<HostPort>, Failure> {
 }
 
 pub fn import(connection: &Connection, args: &ImportArgs, seeds: &str) -> Outcome {
-    if args.shard || args.skip_unsupported || args.login.is_given() {
+    if args.shard || args.skip_unsupported || args.login.has_tls() {
         return Err(Failure(
-            "--shard, --skip-unsupported, --user, --password-file, --cacert, --sni and --cert are for Redis. For a ringdove cluster, use \
+            "--shard, --skip-unsupported, --cacert, --sni and --cert are for Redis. For a ringdove cluster, use \
              --source-secret-file or --source-certs"
                 .to_owned(),
         ));
     }
+    let connection: &Connection = &connection.with_source_login(args.login.at_cluster()?);
     let source: Connection =
-        connection.to_cluster(parse(seeds)?, (args.source_secret_file.clone(), args.source_certs.clone()));
+        connection.to_cluster(parse(seeds)?, (args.source_secret_file.clone(), args.source_certs.clone()))?;
     let options = Options {
         source: source.seeds(),
         target: connection.seeds(),

@@ -5,7 +5,7 @@
 //! file of `ringdove restore`. With `--follow`, [`receiver`] meanwhile buffers the later writes, and [`follow`] then
 //! passes them to [`apply`]. [`expiry`] and [`across_slots`] cover the two ways in which a cluster differs from a
 //! replica: it removes expired keys by itself, and its keys may be in several partitions. [`history`] finds the keys to
-//! skip after the cluster has refused a write.
+//! skip after the cluster has refused a write. [`users`] reads the source's users.
 
 mod across_slots;
 mod apply;
@@ -15,10 +15,12 @@ mod follow;
 mod history;
 mod receiver;
 mod replication;
+mod users;
 
 use crate::backup::functions;
 use crate::backup::source::Source as Snapshot;
 use crate::client::{Connection, with_client};
+use crate::observing::{ClientLink, Terminal};
 use crate::remote::{Link, Login, Server};
 use crate::screen::report;
 use crate::signals::Signals;
@@ -34,10 +36,11 @@ use expiry::Expiries;
 use follow::Follower;
 use history::History;
 use receiver::{Receiver, Stream};
-use ringdove_client::Client;
+use ringdove_client::{Client, ClientConfig};
 use ringdove_core::database::DATABASES;
 use ringdove_core::ids::MapId;
 use ringdove_families::json::replay::Module;
+use ringdove_observer::SourceUsers;
 use ringdove_server::config::{Millis, path};
 use ringdove_store::record::Limits;
 use std::path::PathBuf;
@@ -69,7 +72,8 @@ pub struct ImportArgs {
     /// The source is one of the primaries of a Redis Cluster, each of which needs its own import. Implies --over
     #[arg(long)]
     shard: bool,
-    /// Replace this cluster's users by those of a ringdove source
+    /// Replace this cluster's users by those of a ringdove source. Without this flag, an import copies the users of any source only
+    /// to a cluster that has neither users nor a password
     #[arg(long)]
     users: bool,
     #[command(flatten, next_help_heading = "Source")]
@@ -108,11 +112,12 @@ pub fn import(connection: &Connection, args: &ImportArgs) -> Outcome {
         ));
     }
     let source = args.source()?;
+    let connection: &Connection = &connection.with_source_login(source.login_at_copy());
     let name = source.address.server.to_string();
     let (own, (limits, had_keys)) = with_client(connection, async |client| {
         Ok((settings::of(&client).await?, check_cluster(&client, args).await?))
     })?;
-    let Received { snapshot, following, module } = receive(&source, args)
+    let Received { snapshot, following, module, new_users } = receive(&source, connection, args)
         .map_err(|why| Failure(format!("cannot copy {name}: {why}. Nothing was written")))?;
     let mut contents = Contents::check(snapshot.reader()?, limits, &own.groups, Skipped::default())
         .map_err(|error| Failure(format!("the snapshot of {name}: {error}. Nothing was written")))?;
@@ -124,6 +129,9 @@ pub fn import(connection: &Connection, args: &ImportArgs) -> Outcome {
     }
     with_client(connection, async |client| {
         contents.check_destinations(&client, args.allows_keys()).await?;
+        if let Some(new_users) = &new_users {
+            users::copy(new_users, &client).await?;
+        }
         let mut signals = Signals::catch()?;
         let (replaces, skips) = (args.allows_keys(), args.skip_unsupported);
         let libraries = functions::restore(&client, &contents.libraries, replaces, skips).await?;
@@ -208,20 +216,27 @@ struct Received {
     following: Option<(Stream, u64)>,
     /// The JSON module, if the source names one.
     module: Option<Module>,
+    /// The users that the cluster must get before the first key.
+    new_users: Option<SourceUsers>,
 }
 
-fn receive(source: &Server, args: &ImportArgs) -> Result<Received, Failure> {
+fn receive(source: &Server, connection: &Connection, args: &ImportArgs) -> Result<Received, Failure> {
     let (source, follows, is_shard) = (source.clone(), args.follow, args.shard);
+    let config: ClientConfig = connection.config()?;
     let (sender, result) = mpsc::channel();
     let thread = std::thread::spawn(move || {
         block_on(async {
             let mut link = source.connect().await.map_err(|error| source.advise(&error))?;
             let module: Option<Module> = check_source(&mut link, is_shard).await?;
+            let users: SourceUsers = users::read(&source, &mut link).await?;
+            let copies: bool =
+                users.check(&ClientLink(Client::connect(config).await?), &Terminal::new()).await?;
+            let new_users: Option<SourceUsers> = copies.then_some(users);
             let (file, position) = replication::full_synchronisation(&mut link).await?;
             let start = position.offset;
             let (receiver, stream) = follows.then(|| Receiver::new(source, position)).transpose()?.unzip();
             let following: Option<(Stream, u64)> = stream.map(|stream| (stream, start));
-            if sender.send(Received { snapshot: Snapshot(file), following, module }).is_ok()
+            if sender.send(Received { snapshot: Snapshot(file), following, module, new_users }).is_ok()
                 && let Some(receiver) = receiver
             {
                 receiver.run(link).await;

@@ -3,6 +3,8 @@
 use super::{Address, Server, tls};
 use crate::Failure;
 use clap::Args;
+use ringdove_client::quic::hello;
+use ringdove_core::acl::DEFAULT_USER;
 use ringdove_core::text::{shown_path, utf8};
 use ringdove_server::config::path;
 use rustls::pki_types::ServerName;
@@ -12,12 +14,12 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 /// The credentials that flags name. Those in the URL take precedence.
-#[derive(Args, Default, PartialEq, Eq)]
+#[derive(Args)]
 pub struct Login {
-    /// The user at the Redis or Valkey server, unless the URL names one
+    /// The user at the other server or cluster, unless the URL names one
     #[arg(long, value_name = "NAME")]
     user: Option<String>,
-    /// File with the server's password (or the password itself in REDISCLI_AUTH), unless the URL contains one
+    /// File with that user's password (or the password itself in REDISCLI_AUTH), unless the URL contains one
     #[arg(long, value_name = "FILE", value_parser = path())]
     password_file: Option<PathBuf>,
     /// PEM file with the certificate authorities to trust instead of those of the operating system, or with the server's own certificate
@@ -35,10 +37,37 @@ pub struct Login {
 }
 
 impl Login {
-    /// Whether any of the flags is given.
-    pub fn is_given(&self) -> bool {
-        *self != Login::default()
+    /// Whether a flag for TLS is given.
+    pub fn has_tls(&self) -> bool {
+        self.cacert.is_some() || self.sni.is_some() || self.cert.is_some()
     }
+
+    /// The login at a ringdove cluster.
+    pub fn at_cluster(&self) -> Result<Option<hello::Login>, Failure> {
+        match self.password()? {
+            None if self.user.is_some() => Err(Failure("--user needs --password-file".to_owned())),
+            password => Ok(cluster_login(self.user.as_deref().map(str::as_bytes), password)),
+        }
+    }
+
+    fn password(&self) -> Result<Option<Vec<u8>>, Failure> {
+        let Some(file) = &self.password_file else {
+            return Ok(std::env::var_os("REDISCLI_AUTH")
+                .filter(|text| !text.is_empty())
+                .map(OsStringExt::into_vec));
+        };
+        let text: String = std::fs::read(file)
+            .and_then(|bytes| String::from_utf8(utf8(&bytes).into_owned()).map_err(io::Error::other))
+            .map_err(|error| Failure(format!("{}: {error}", shown_path(file).display())))?;
+        Ok(Some(text.trim_end_matches(['\r', '\n']).into()))
+    }
+}
+
+fn cluster_login(user: Option<&[u8]>, password: Option<Vec<u8>>) -> Option<hello::Login> {
+    Some(hello::Login {
+        user: user.map_or(DEFAULT_USER.into(), String::from_utf8_lossy).into_owned(),
+        password: password?,
+    })
 }
 
 impl Server {
@@ -51,20 +80,7 @@ impl Server {
     ) -> Result<Server, Failure> {
         let mut address = Address::parse(url, expected).map_err(|why| Failure(why.to_owned()))?;
         address.user = address.user.or(login.user.as_deref().map(Into::into));
-        let password = match &login.password_file {
-            Some(file) => {
-                let text = std::fs::read(file)
-                    .and_then(|bytes| {
-                        String::from_utf8(utf8(&bytes).into_owned()).map_err(std::io::Error::other)
-                    })
-                    .map_err(|error| Failure(format!("{}: {error}", shown_path(file).display())))?;
-                Some(text.trim_end_matches(['\r', '\n']).into())
-            }
-            None => {
-                std::env::var_os("REDISCLI_AUTH").filter(|text| !text.is_empty()).map(OsStringExt::into_vec)
-            }
-        };
-        address.password = address.password.or(password);
+        address.password = address.password.or(login.password()?);
         let (authority, identity) =
             (login.cacert.as_deref(), login.cert.as_deref().zip(login.key.as_deref()));
         if !address.uses_tls && (authority.is_some() || identity.is_some() || login.sni.is_some()) {
@@ -79,6 +95,11 @@ impl Server {
         };
         let tls = if address.uses_tls { Some((tls::connector(authority, identity)?, name()?)) } else { None };
         Ok(Server { address, tls, timeout })
+    }
+
+    /// The login at a cluster that has the users of this server.
+    pub fn login_at_copy(&self) -> Option<hello::Login> {
+        cluster_login(self.address.user.as_deref(), self.address.password.clone())
     }
 
     /// Adds the likely remedy to an error from connecting.

@@ -1,7 +1,7 @@
 //! The `Client` handle, and the loop that retries a command until it is answered or its deadline passes.
 
 use super::config::ClientConfig;
-use super::dial::Dial;
+use super::dial::{Dial, Dialer};
 use super::link::{Answer, Link, Pending};
 use super::maps::{FIND_MAP, Location, OpenedMaps, Translation};
 use super::nodes::{NoAddressLeft, Nodes};
@@ -10,8 +10,6 @@ use super::write_numbers::{WriteNumber, WriteNumbers, WriteSequence};
 use crate::deadline::deadline_after;
 use crate::error::Error;
 use crate::map::{Caller, Key, Libraries, MapOpener, OpenMap, Transaction, WantedEncoding};
-use crate::pki::{Secret, Trust};
-use crate::quic::ClientDialer;
 use futures_util::future::BoxFuture;
 use ringdove_core::client_wire::frame::{
     ARGS_MAX, MAP_NAME_BYTES_MAX, OFFLINE, RequestHead, frame_bytes_max, request_bytes,
@@ -168,18 +166,9 @@ impl Client {
     ///
     /// # Cancel safety
     /// Dropping the future closes its connections.
-    pub async fn connect(mut config: ClientConfig) -> Result<Client, Error> {
+    pub async fn connect(config: ClientConfig) -> Result<Client, Error> {
         let lacks_authority: bool = config.login.is_some() && config.trust.is_none();
-        let trust = match config.trust.take() {
-            Some(trust) => trust,
-            None => Trust::from_secret(&Secret::development())
-                .map_err(|error| Error::NotAuthorised(error.to_string()))?,
-        };
-        let dialer = ClientDialer::bind(&trust, rand::random(), "")
-            .map_err(|error| Error::Unreachable(error.to_string()))?
-            .silence_max(config.silence_max)
-            .login(config.login.clone())
-            .map_err(|error| Error::NotAuthorised(error.to_string()))?;
+        let dialer: Dialer = Dialer::bind(&config)?;
         Client::connect_by(config, Arc::new(dialer)).await.map_err(|error| match error {
             Error::NotAuthorised(reason) if lacks_authority => Error::NotAuthorised(format!(
                 "{reason}. If the cluster has a secret or certificates, pass its authority to `ClientConfig::trust`"
@@ -199,7 +188,7 @@ impl Client {
                 in_flight: Semaphore::new(config.in_flight_max),
                 in_flight_units: Semaphore::new(units),
                 blocked: Semaphore::new(BLOCKED_MAX),
-                has_login: config.login.is_some(),
+                has_login: config.login.is_some() || config.spare_logins.is_some(),
                 units_max: u32::try_from(units).unwrap_or(u32::MAX),
                 maps: Arc::default(),
             }),

@@ -1,5 +1,6 @@
 //! Settings of a client: seed addresses, TLS credentials, timeouts and limits.
 
+use super::dial::SpareLogins;
 use crate::pki::{Secret, TlsError, Trust};
 use crate::quic::hello::Login;
 use std::time::Duration;
@@ -20,6 +21,7 @@ pub struct ClientConfig {
     pub(super) seeds: Vec<String>,
     pub(super) trust: Option<Trust>,
     pub(super) login: Option<Login>,
+    pub(super) spare_logins: Option<SpareLogins>,
     pub(super) deadline: Duration,
     pub(super) connect_timeout: Duration,
     pub(super) silence_max: Duration,
@@ -39,6 +41,7 @@ impl ClientConfig {
             seeds: seeds.into_iter().map(Into::into).collect(),
             trust: None,
             login: None,
+            spare_logins: None,
             deadline: Duration::from_secs(10),
             connect_timeout: Duration::from_secs(2),
             silence_max: Duration::from_secs(3),
@@ -69,6 +72,14 @@ impl ClientConfig {
     /// [`Trust::from_authority_file`].
     pub fn login(mut self, user: impl Into<String>, password: impl AsRef<[u8]>) -> ClientConfig {
         self.login = Some(Login { user: user.into(), password: password.as_ref().to_vec() });
+        self
+    }
+
+    /// For the command line: tries these logins in turn at a node that demands a login or refuses that of [`login`](Self::login).
+    /// If the node refuses them all, the error ends with `advice`.
+    #[doc(hidden)]
+    pub fn spare_logins(mut self, logins: Vec<Login>, advice: String) -> ClientConfig {
+        self.spare_logins = Some(SpareLogins { logins, advice });
         self
     }
 

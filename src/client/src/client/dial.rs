@@ -1,6 +1,10 @@
 //! Opens the byte stream over which the client talks to a node. Tests replace QUIC with in-memory streams here.
 
-use crate::quic::{ClientDialer, DialError};
+use super::config::ClientConfig;
+use crate::error::Error;
+use crate::pki::{Secret, Trust};
+use crate::quic::hello::Login;
+use crate::quic::{ClientConnection, ClientDialer, DialError};
 use futures_util::future::BoxFuture;
 use std::fmt;
 use std::net::SocketAddr;
@@ -35,7 +39,74 @@ pub(super) trait Dial: Send + Sync + 'static {
     fn dial(&self, address: SocketAddr) -> BoxFuture<'_, Result<Channel, DialFailure>>;
 }
 
-impl Dial for ClientDialer {
+/// See [`ClientConfig::spare_logins`].
+#[derive(Clone, Debug)]
+pub(super) struct SpareLogins {
+    pub(super) logins: Vec<Login>,
+    pub(super) advice: String,
+}
+
+/// Opens connections with the credentials and the logins of a [`ClientConfig`].
+#[doc(hidden)]
+#[derive(Debug)]
+pub struct Dialer {
+    first: ClientDialer,
+    spares: Vec<ClientDialer>,
+    advice: Option<String>,
+}
+
+impl Dialer {
+    /// Binds a socket. This function must be called inside a Tokio runtime.
+    ///
+    /// # Errors
+    /// If no socket can be bound, or if a login is too long.
+    pub fn bind(config: &ClientConfig) -> Result<Dialer, Error> {
+        let built_in = || Trust::from_secret(&Secret::development());
+        let trust: Trust = config
+            .trust
+            .clone()
+            .map_or_else(built_in, Ok)
+            .map_err(|error| Error::NotAuthorised(error.to_string()))?;
+        let first: ClientDialer = ClientDialer::bind(&trust, rand::random(), "")
+            .map_err(|error| Error::Unreachable(error.to_string()))?
+            .silence_max(config.silence_max)
+            .login(config.login.clone())
+            .map_err(|error| Error::NotAuthorised(error.to_string()))?;
+        // A spare login may never be needed, so one that is too long is no error.
+        let logins = config.spare_logins.iter().flat_map(|spare| spare.logins.clone());
+        let spares: Vec<ClientDialer> = logins.flat_map(|login| first.clone().login(Some(login))).collect();
+        Ok(Dialer { first, spares, advice: config.spare_logins.as_ref().map(|spare| spare.advice.clone()) })
+    }
+
+    /// Connects to the node at `address`.
+    ///
+    /// # Errors
+    /// As for [`ClientDialer::connect`].
+    ///
+    /// # Cancel safety
+    /// Dropping the future closes the connection.
+    pub async fn connect(&self, address: SocketAddr) -> Result<ClientConnection, DialError> {
+        let mut reason: String = String::new();
+        for dialer in std::iter::once(&self.first).chain(&self.spares) {
+            match dialer.connect(address).await {
+                Err(DialError::Login(refusal)) => reason = refusal,
+                result => return result,
+            }
+        }
+        reason.extend(self.advice.iter().flat_map(|advice| [". ", advice]));
+        Err(DialError::Login(reason))
+    }
+
+    /// Closes all connections.
+    ///
+    /// # Cancel safety
+    /// If the future is dropped, a node may not learn that its connection has ended.
+    pub async fn close(&self) {
+        self.first.close().await;
+    }
+}
+
+impl Dial for Dialer {
     fn dial(&self, address: SocketAddr) -> BoxFuture<'_, Result<Channel, DialFailure>> {
         Box::pin(async move {
             let connection = self.connect(address).await?;

@@ -30,6 +30,8 @@ mod write_numbers;
 pub use calls::Client;
 pub use config::ClientConfig;
 #[doc(hidden)]
+pub use dial::Dialer;
+#[doc(hidden)]
 pub use maps::{FIND_MAP, Location, NodeLink, OpenedMaps, Translation};
 #[doc(hidden)]
 pub use write_numbers::WriteSequence;

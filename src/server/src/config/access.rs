@@ -11,7 +11,8 @@ use std::path::{Path, PathBuf};
 /// The configuration file of the packages, which their systemd unit passes to the node.
 const PACKAGE_FILE: &str = "/etc/ringdove/ringdove.toml";
 /// The settings that a client reads. It ignores the others, because the node may run another version.
-pub(super) const KEYS: [&str; 5] = ["quic", "admin", "advertise", "secret_file", "certs"];
+pub(super) const KEYS: [&str; 6] =
+    ["quic", "admin", "advertise", "secret_file", "certs", "require_pass_file"];
 
 /// The addresses of the node on this machine, and the source of its credentials.
 #[derive(Clone)]
@@ -21,6 +22,8 @@ pub struct NodeAccess {
     pub quic: SocketAddr,
     /// The admin address.
     pub admin: SocketAddr,
+    /// The file with the node's password.
+    pub require_pass_file: Option<PathBuf>,
     variables: Variables,
     /// The configuration file, if it supplies the credentials.
     file: Option<(PathBuf, Settings)>,
@@ -54,10 +57,10 @@ impl NodeAccess {
             Some(path) => file::read(path, Some(&KEYS), &mut BTreeMap::new())?,
             None => Settings::default(),
         };
-        let [quic, _, admin] =
-            listeners(&variables.settings.clone().or(of_file.clone()), &NodeConfig::default()).map(reachable);
+        let merged: Settings = variables.settings.clone().or(of_file.clone());
+        let [quic, _, admin] = listeners(&merged, &NodeConfig::default()).map(reachable);
         let file = path.zip((prefers_file && of_file.names_credentials()).then_some(of_file));
-        Ok(NodeAccess { quic, admin, variables, file })
+        Ok(NodeAccess { quic, admin, require_pass_file: merged.require_pass_file, variables, file })
     }
 
     /// Loads the credentials. Among the variables, `RINGDOVE_SECRET` takes precedence.

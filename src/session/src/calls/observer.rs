@@ -74,6 +74,7 @@ pub(super) fn submit(
             Change::Users(import, users) => {
                 CatalogUpdate::of(CatalogChange::SourceUsers(import, UserChange::Load(users)))
             }
+            Change::OwnUsers(users) => CatalogUpdate::of(CatalogChange::Users(UserChange::Load(users))),
         };
         if update.change().bytes() > CatalogRequest::BYTES_MAX {
             return Err(CommandError::Syntax);

@@ -117,7 +117,7 @@ impl Host for Port {
         match event {
             Event::AtCut(cut) => self.wire.borrow_mut().reached = Some(cut.clone()),
             Event::Copying { .. } => self.wire.borrow_mut().copy_rounds += 1,
-            Event::Waiting(_) | Event::SwitchFailed(_) => {}
+            Event::Waiting(_) | Event::SwitchFailed(_) | Event::UsersCopied(_) => {}
             Event::Warning(warning) => self.wire.borrow_mut().warnings.push(warning.to_owned()),
         }
     }
