@@ -94,7 +94,9 @@ pub(crate) fn missing_definitions(source: &Definitions, standby: &Definitions) -
         format!("these users of the source are missing or different: {names}. `ringdove import --users` copies them before a switch")
     });
     let parameters = listed(parameters.map(|(name, _)| name)).map(|names| {
-        format!("these stored settings of the source are missing or different: {names}. CONFIG SET and CONFIG REWRITE store them")
+        format!(
+            "these stored settings of the source are missing or different: {names}. CONFIG SET changes them"
+        )
     });
     users.into_iter().chain(parameters).collect()
 }

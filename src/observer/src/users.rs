@@ -32,8 +32,7 @@ fn default_of(users: &[Arc<User>]) -> User {
 
 /// Whether these users make a server demand a password, whatever its settings.
 pub fn demands_password(users: &[Arc<User>]) -> bool {
-    let default: User = default_of(users);
-    !default.is_enabled || !default.is_open(false)
+    default_of(users).is_guarded()
 }
 
 /// Whether these users let every client do everything, as in a new cluster.

@@ -194,7 +194,7 @@ async fn accept_client(shared: Rc<Shared>, opened: Opened) {
     let Opened { connection, hello, login, mut send, recv, .. } = opened;
     let addr = connection.remote_address();
     if let (None, Err(Rejection(reason))) = (&login, shared.check_secret(&connection, &hello)) {
-        shared.note_refusal(RefusalKind::Login, addr, &reason);
+        // This is not logged, because the `ringdove` command always tries without a login first.
         return handshake::close(&connection, CloseCode::Login, &reason);
     }
     let user: Option<CallUser> = match login

@@ -127,7 +127,7 @@ impl Hosts {
             without_settings(Command::new(self.program.clone().unwrap_or_else(program::current)));
         // A released program keeps its defaults.
         if self.program.is_none() {
-            command.env(program::IN_MEMORY, "true");
+            command.env(program::IN_MEMORY, "true").env("RINGDOVE_PROTECTED_MODE", "no");
             command
                 .env("RINGDOVE_THREADS", std::env::var_os("RINGDOVE_TEST_THREADS").unwrap_or(THREADS.into()));
         }
