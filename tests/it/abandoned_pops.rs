@@ -77,6 +77,12 @@ fn a_node_that_was_paused_loses_no_job() {
     fill(&mut cluster.connect(0));
     let workers: Vec<Resp> = queues().map(|_| cluster.connect(0)).collect();
     cluster.nodes[0].signal(Signal::STOP);
+    // On a busy machine, the node could still learn of the pops before it stops, and of the closed connections only after its replies.
+    eventually("the node has stopped", HEAL_DEADLINE, || {
+        let state: String =
+            std::fs::read_to_string(format!("/proc/{}/stat", cluster.nodes[0].pid())).expect("a process");
+        if state.contains(") T ") { Ok(()) } else { Err(state) }
+    });
     let delivered: usize = work(workers);
     cluster.nodes[0].signal(Signal::CONT);
     let mut resp: Resp = cluster.connect(0);

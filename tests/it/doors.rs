@@ -82,9 +82,10 @@ fn several_nodes_without_a_secret_get_no_password() {
     let mut nodes = Nodes::new();
     (nodes.has_secret, nodes.has_directories) = (false, false);
     (0..2).for_each(|index| nodes.start(index, ""));
-    for command in ["CONFIG SET requirepass hush", "ACL SETUSER default off"] {
+    for command in ["CONFIG SET maxmemory 123mb requirepass hush", "ACL SETUSER default off"] {
         assert!(nodes.ask(1, command).contains(CREATION), "{command}");
     }
+    assert!(!nodes.ask(1, "CONFIG GET maxmemory").ends_with(&(123 << 20).to_string()));
     let password = nodes.file("password", "hush");
     let joiner = nodes.launch(2, &format!("--require-pass-file {password}"));
     assert_eq!(joiner.wait(START_DEADLINE).code(), Some(1));
@@ -98,6 +99,17 @@ fn several_nodes_without_a_secret_get_no_password() {
     let first = nodes.all.iter_mut().min_by_key(|node| node.quic).unwrap();
     assert_eq!(first.wait(START_DEADLINE).code(), Some(1));
     first.lines.wait_for("several nodes need a secret if they have a password");
+}
+
+#[test]
+fn a_member_that_returns_with_a_password_but_no_secret_exits() {
+    let mut nodes = Nodes::new();
+    nodes.has_secret = false;
+    (0..2).for_each(|index| nodes.start(index, ""));
+    nodes.all.iter_mut().for_each(|node| _ = node.kill());
+    let flags = format!("--require-pass-file {}", nodes.file("password", "hush"));
+    assert_eq!(nodes.launch(0, &flags).wait(START_DEADLINE).code(), Some(1));
+    nodes.all[0].lines.wait_for("several nodes need a secret if they have a password");
 }
 
 #[test]

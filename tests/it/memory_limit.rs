@@ -66,22 +66,17 @@ fn a_full_container_refuses_writes_unless_the_limit_is_0() {
 }
 
 #[test]
-fn only_a_limit_that_was_set_is_stored() {
+fn a_limit_that_was_set_lasts_until_it_is_set_to_the_default() {
     let _permit = permit();
     let Some(node) = contained("memory.max", &[]) else { return };
-    let rewrite = |parameter: &str| {
-        assert_eq!([ask(&node, &format!("CONFIG SET {parameter}")), ask(&node, "CONFIG REWRITE")], ["OK"; 2]);
-        (limit(&node), ask(&node, "CONFIG STORED").contains("maxmemory"))
-    };
-    assert_eq!(rewrite("timeout 100"), (USUAL, false));
-    assert_eq!(rewrite(&format!("maxmemory {USUAL}")), (USUAL, true));
-    assert_eq!(rewrite("maxmemory 0"), (0, true));
-    assert_eq!((&*ask(&node, "CONFIG SET maxmemory default"), limit(&node)), ("OK", USUAL));
-    assert_eq!(rewrite("maxmemory 0"), (0, true));
-    assert_eq!(ask(&node, "CONFIG UNSET maxmemory"), "OK");
-    eventually("the default returns", HEAL_DEADLINE, || {
-        (limit(&node) == USUAL).then_some(()).ok_or(String::new())
-    });
+    for (value, expected, rewrite) in
+        [(&*USUAL.to_string(), USUAL, "error ERR"), ("0", 0, "error ERR"), ("default", USUAL, "OK")]
+    {
+        assert_eq!(ask(&node, &format!("CONFIG SET maxmemory {value}")), "OK");
+        assert_eq!((limit(&node), &*ask(&node, "CONFIG REWRITE")), (expected, rewrite));
+    }
+    assert_eq!(["CONFIG SET maxmemory 0", "CONFIG UNSET maxmemory"].map(|it| ask(&node, it)), ["OK"; 2]);
+    assert_eq!(limit(&node), USUAL);
 }
 
 #[test]

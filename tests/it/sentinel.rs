@@ -38,11 +38,12 @@ impl Setting {
             format!("--{flag}={}", directory.join(flag).display())
         };
         let data = file("require-pass-file", "data");
+        let secret = file("secret-file", "a secret of enough bytes");
         match self {
             Setting::NoPasswords => Vec::new(),
-            Setting::SamePassword => vec![data],
-            Setting::SeparatePassword => vec![data, file("sentinel-pass-file", "watch")],
-            Setting::Open => vec![data, "--sentinel-open".to_owned()],
+            Setting::SamePassword => vec![secret, data],
+            Setting::SeparatePassword => vec![secret, data, file("sentinel-pass-file", "watch")],
+            Setting::Open => vec![secret, data, "--sentinel-open".to_owned()],
         }
     }
 

@@ -61,28 +61,28 @@ fn a_joiner_with_a_copied_address_is_refused_and_named() {
 
 #[test]
 fn members_that_differ_in_their_passwords_are_named() {
-    let cluster = Cluster::start(2);
-    let (mut first, mut second) = (cluster.connect(0), cluster.connect(1));
-    first.words("CONFIG SET requirepass word").unwrap();
+    let directory = tempfile::tempdir().unwrap();
+    let secret: String = file(directory.path(), "secret", "a secret of enough bytes");
+    let mut cluster = Cluster::with_flags(1, &["--secret-file", &secret]);
+    cluster.flags.extend(["--require-pass-file".to_owned(), file(directory.path(), "password", "word")]);
+    cluster.add();
     for node in &cluster.nodes {
-        finds(node, "PasswordsDiffer", "a password at dove-1, but none at dove-2");
+        finds(node, "PasswordsDiffer", "a password at dove-2, but none at dove-1");
     }
     // The password of a user applies at every node.
-    second.words("ACL SETUSER default >word").unwrap();
+    cluster.connect(0).words("ACL SETUSER default >word").unwrap();
     cluster.nodes.iter().for_each(|node| finds_no(node, "PasswordsDiffer"));
 }
 
 #[test]
-fn a_password_without_a_secret_is_named() {
+fn restrictions_without_a_secret_are_named() {
     let (_permit, directory) = (permit(), tempfile::tempdir().unwrap());
     let file = |name: &str, text: &str| file(directory.path(), name, text);
     let (password, secret) = (file("password", "word\n"), file("secret", "a secret of enough bytes"));
     let users: String = file("users", "user default on nopass ~public:* +get\n");
-    for flags in [["--require-pass-file", &password], ["--acl-file", &users]] {
-        let node = process::start(&flags);
-        finds(&node, "QuicPortOpen", "has no secret");
-        node.lines.wait_for("has no secret");
-    }
+    let node = process::start(&["--acl-file", &users]);
+    finds(&node, "QuicPortOpen", "has no secret");
+    node.lines.wait_for("has no secret");
     let node = process::start(&["--require-pass-file", &password, "--secret-file", &secret]);
     node.serve();
     assert!(!node.status().unwrap().setup.is_quic_open);
@@ -157,8 +157,8 @@ fn parameters_of_redis_are_set_at_the_start() {
 }
 
 #[test]
-fn a_joiner_turns_events_on_unless_the_cluster_has_any() {
-    let mut cluster = Cluster::start(1);
+fn a_joiner_turns_events_on_at_the_oldest_level_unless_the_cluster_has_any() {
+    let mut cluster = Cluster::with_flags(1, &["--hold-level"]);
     let mut client: Resp = cluster.connect(0);
     cluster.flags = vec!["--notify-keyspace-events=xE".to_owned()];
     cluster.add();

@@ -167,10 +167,13 @@ fn a_command_holds_everywhere_and_a_flag_applies_with_the_last_node() {
 #[test]
 fn config_rewrite_fails_at_a_single_node_without_a_directory() {
     let mut nodes = Nodes { has_directories: false, ..Nodes::new() };
-    nodes.start(0, "--idle-timeout 9s");
+    nodes.start(0, &format!("--idle-timeout 9s --acl-file {}", nodes.file("users.acl", "user app on >pw")));
     assert_eq!(nodes.ask(0, "CONFIG SET timeout 9; CONFIG REWRITE"), "OK");
-    let reply = nodes.ask(0, "CONFIG SET timeout 5 requirepass hush; CONFIG REWRITE");
-    assert!(reply.starts_with("ERR A restart would undo CONFIG SET requirepass, timeout,"), "{reply}");
+    let reply = nodes.ask(0, "CONFIG SET timeout 5 requirepass hush replicas 3 force yes; CONFIG REWRITE");
+    assert!(
+        reply.starts_with("ERR A restart would undo CONFIG SET replicas, requirepass, timeout,"),
+        "{reply}"
+    );
 }
 
 #[test]
@@ -195,6 +198,39 @@ fn a_password_changes_without_locking_anyone_out_and_outlasts_its_files() {
     }
     assert_eq!(nodes.ask(1, "AUTH third; CONFIG SET requirepass "), "OK");
     nodes.assert_all("GET a", "Null");
+}
+
+#[test]
+fn a_restarted_node_without_a_majority_accepts_no_revoked_password() {
+    let mut nodes = Nodes::new();
+    let old = format!("--require-pass-file {}", nodes.file("old", "old"));
+    (0..3).for_each(|index| nodes.start(index, &old));
+    assert_eq!(nodes.ask(0, "AUTH old; CONFIG SET requirepass new"), "OK");
+    nodes.all.iter_mut().for_each(|node| _ = node.kill());
+    for flags in ["", &old] {
+        let admin = nodes.launch(0, flags).admin;
+        eventually("the node has read its directory", START_DEADLINE, || {
+            let said = ringdove_testkit::http::succeeds(admin, "/readyz").unwrap_err();
+            if said.contains("have not returned") { Ok(()) } else { Err(said) }
+        });
+        assert!(nodes.ask(0, "RD.ACCEPTLOSS MEMBERS FORCE").starts_with("LOADING"));
+        nodes.all[0].kill();
+    }
+}
+
+#[test]
+fn a_saved_acl_file_brings_no_earlier_password_back() {
+    let mut nodes = Nodes::new();
+    let path = nodes.file("users.acl", "user app on >pw");
+    let flags = format!("--acl-file {path} --require-pass-file {}", nodes.file("password", "old"));
+    nodes.start(0, &flags);
+    assert_eq!(nodes.ask(0, "AUTH old; ACL SAVE"), "OK");
+    nodes.file("password", "new");
+    nodes.start(0, &flags);
+    nodes.file("users.acl", &(std::fs::read_to_string(&path).unwrap() + "user other on >pw"));
+    nodes.start(0, &flags);
+    assert_eq!(nodes.ask(0, "AUTH new"), "OK");
+    assert!(nodes.ask(0, "AUTH old").starts_with("WRONGPASS"));
 }
 
 #[test]

@@ -45,8 +45,8 @@ fn every_node_shows_the_whole_dataset_and_names_the_same_master() {
 }
 
 #[test]
-fn stored_parameters_apply_to_nodes_without_their_own_setting() {
-    let mut cluster = Cluster::start(2);
+fn stored_parameters_apply_at_the_oldest_level_to_nodes_without_their_own_setting() {
+    let mut cluster = Cluster::with_flags(2, &["--hold-level"]);
     let seed = cluster.nodes[0].quic.to_string();
     cluster.nodes.push(process::start(&["--seed", &seed, "--max-memory", "0"]));
     cluster.settle();
@@ -76,7 +76,7 @@ fn stored_parameters_apply_to_nodes_without_their_own_setting() {
     assert_eq!(say(&mut first, "CONFIG STORED"), rest);
 
     assert_eq!(say(&mut first, "CONFIG SET requirepass hunter2 hz 20"), "+OK");
-    assert!(say(&mut first, "CONFIG REWRITE").contains("stores no passwords"));
+    assert!(say(&mut first, "CONFIG REWRITE").contains("would undo CONFIG SET requirepass"));
     assert_eq!(say(&mut first, "CONFIG STORED"), rest);
 }
 

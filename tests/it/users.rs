@@ -1,10 +1,11 @@
 //! Tests users with real processes: the ACL file, closed connections, and the permissions that each command needs.
 
 use crate::data_directory::refusal;
+use crate::shared_settings::SECRET;
 use ringdove_core::resp::Reply;
 use ringdove_testkit::cluster::Cluster;
 use ringdove_testkit::permits::permit;
-use ringdove_testkit::process::{Process, start};
+use ringdove_testkit::process::{Process, start_with};
 use ringdove_testkit::redis_server::RedisServer;
 use ringdove_testkit::resp::Resp;
 use ringdove_testkit::tools;
@@ -48,6 +49,7 @@ fn a_file_seeds_all_nodes_and_is_saved_and_loaded() {
     let path = root.path().join("users.acl");
     fs::write(&path, FILE).expect("a file");
     fs::set_permissions(&path, fs::Permissions::from_mode(0o640)).expect("a file");
+    let start = |flags: &[&str]| start_with(flags, |command| _ = command.env("RINGDOVE_SECRET", SECRET));
     let first = start(&["--acl-file", path.to_str().expect("UTF-8"), "--log", "debug"]);
     let mut early = first.connect();
     assert!(early.words("SET a 1").expect("a reply").error().is_some());

@@ -160,6 +160,13 @@ impl User {
         }
     }
 
+    /// The default user with nothing but this password.
+    pub fn default_with(password: Option<PasswordHash>) -> User {
+        let mut user: User = User::initial(DEFAULT_USER);
+        user.set_password(password);
+        user
+    }
+
     /// Applies rules in order.
     ///
     /// # Errors

@@ -80,6 +80,12 @@ impl Classes {
         })
     }
 
+    /// The letters that [`Classes::parse`] turns into this set. Unlike the form that CONFIG GET shows, they omit nothing.
+    pub fn letters(self) -> String {
+        let shown: String = self.to_string();
+        if Classes::parse(&shown) == Some(self) { shown } else { shown + "n" }
+    }
+
     fn all() -> Classes {
         Classes(Classes::LETTERS[..Classes::ALL_COUNT].iter().fold(0, |all, (_, class)| all | class.0))
     }

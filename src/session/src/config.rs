@@ -102,19 +102,20 @@ pub(crate) fn set(
     }
     let mut local: Values = check(parameters, cx)?;
     let shares: bool = cx.host.table().level >= Level::SHARED_SETTINGS;
-    let is_shared = |name: &str| !own::is_of_machine(name) && !matches!(name, "replicas" | "min-copies");
     let shared: Values =
-        local.take_if(&|name| if shares { is_shared(name) } else { name == STREAM_BLOCK_LEN });
+        local.take_if(&|name| if shares { own::is_shared(name) } else { name == STREAM_BLOCK_LEN });
+    let change = CatalogChange::Settings(SettingsChange::Set(shared.clone()));
     if let Some((name, _)) = local.iter().next() {
+        if shares && let Err(refusal) = cx.host.table().satisfied_since(cx.host.me(), &change) {
+            return Err(CommandError::Text(refusal.to_string()));
+        }
         cx.host.set_parameters(&local, !shared.is_empty()).map_err(|reason| failed(name, &reason))?;
     }
     let default = cx.host.table().catalog.user(DEFAULT_USER);
     let has_own_passwords: bool =
         default.is_some_and(|(_, user)| !user.uses_node_password || !user.passwords.is_empty());
     Ok(match local.get(PASSWORD) {
-        _ if shares && !shared.is_empty() => {
-            Answer::Catalog(CatalogChange::Settings(SettingsChange::Set(shared)))
-        }
+        _ if shares && !shared.is_empty() => Answer::Catalog(change),
         // The remaining cases with a change of the cluster arise at level 7.
         Some(&Value::Password(password)) if has_own_passwords => {
             let rules: Vec<Rule> = password

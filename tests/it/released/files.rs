@@ -129,7 +129,7 @@ fn the_data_directory_of_0_2_0_is_opened_with_its_raft_log() {
         assert_eq!(node.status().expect("a status").incarnation, INCARNATION);
         let resumed = node.lines.wait_for("resuming the Raft log");
         assert!(resumed[0].contains(VOTER), "{resumed:?}");
-        node.lines.wait_for("a parameter follows the value that the cluster stores");
+        node.lines.wait_for("a parameter has another value");
         expect_recorded_data(&node, &["stored.txt", "stored-0.2.0.txt", "stored-0.2.0-directory.txt"]);
         expect_lock(&node);
         node.stop(DEADLINE);

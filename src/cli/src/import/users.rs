@@ -29,8 +29,9 @@ pub async fn read(source: &Server, link: &mut Link) -> Result<SourceUsers, Failu
 pub async fn copy(users: &SourceUsers, client: &Client) -> Result<(), Failure> {
     users.copy(&ClientLink(client.clone()), &Terminal::new()).await.map_err(|error| {
         Failure(format!(
-            "no key was written, because the cluster has not confirmed the source's users: {error}. If the cluster refuses these \
-             users, as version 0.5.0 does, give it users or a password of its own"
+            "no key was written, because the cluster has not confirmed the source's users: {error}. If the cluster has these \
+             users now and demands a login, pass --cluster-user and --cluster-password-file. If it refuses them, as version 0.5.0 \
+             does, give it users or a password of its own"
         ))
     })
 }

@@ -55,7 +55,7 @@ pub struct Shared {
     agreed: Values,
     /// The different declarations, each with the members that have made it.
     declared: Vec<(Declaration, Vec<NodeId>)>,
-    /// The passwords that a command has revoked, and the files that ACL SAVE has written, since the last agreement on that setting.
+    /// The passwords that a command has revoked, and the ACL files that no operator has edited, since such a file last applied.
     outdated: Vec<Value>,
     /// The combination of the members' offers, until the cluster adopts it.
     offered: Offer,
@@ -190,7 +190,7 @@ impl Table {
         if !shared.is_adopted {
             further.extend(own.filter(|_| user.uses_node_password));
         } else {
-            further.extend(own.filter(|&own| shared.is_new(own)));
+            further.extend(own.filter(|&own| user.is_open() || shared.is_new(own)));
             // The password file of another member must not lock out the clients of a node without one.
             if !user.is_open() || !further.is_empty() {
                 let counts = |node: &NodeId| self.members.get(node).is_some_and(|it| self.counts(it));

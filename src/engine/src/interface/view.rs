@@ -321,8 +321,9 @@ impl<'a> EngineView<'a> {
             return UsersState::Known;
         }
         let stored = self.journal_state.replay.as_ref().and_then(|replay| replay.table.as_ref());
-        let has_users =
-            stored.is_some_and(|table| other_users(table, self.config().password).next().is_some());
+        let stored: &Table =
+            stored.map_or(self.node.recovery.former_table(&self.node.cx.view), |table| table);
+        let has_users: bool = other_users(stored, self.config().password).next().is_some();
         UsersState::Unknown {
             is_loading: self.is_loading(),
             are_expected: has_users || catalog.has_acl_file(),

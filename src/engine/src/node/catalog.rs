@@ -25,7 +25,7 @@ use crate::peers::Peers;
 use declaring::Declaring;
 use propagation::Propagation;
 use ringdove_commands::op::{Failure, Submitted, append_error};
-use ringdove_core::acl::{DEFAULT_USER, PasswordHash, User};
+use ringdove_core::acl::{PasswordHash, User};
 use ringdove_core::catalog::shared::PROTECTED_MODE;
 use ringdove_core::catalog::{CatalogChange, CatalogRequest, Refusal};
 use ringdove_core::ids::{NodeId, TableVersion};
@@ -124,8 +124,7 @@ fn decide_locally(cx: &Context, change: &CatalogChange) -> Option<(TableVersion,
 
 /// The users of `table`, except for a user `default` that has nothing but `password`.
 pub(crate) fn other_users(table: &Table, password: Option<PasswordHash>) -> impl Iterator<Item = &Arc<User>> {
-    let mut plain: User = User::initial(DEFAULT_USER);
-    plain.set_password(password);
+    let plain: User = User::default_with(password);
     table.catalog.users().filter(move |user| ***user != plain)
 }
 

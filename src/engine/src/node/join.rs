@@ -743,6 +743,13 @@ impl Node {
 
     /// Asks to join, if a linked node is in a cluster.
     pub(crate) fn tick_joining(&mut self) {
+        let stored: &Table = self.recovery.former_table(&self.cx.view);
+        if self.recovery.is_returning()
+            && stored.live_members().nth(1).is_some()
+            && self.lacks_secret_for(stored.level)
+        {
+            return self.cx.queues.emit(Output::SecretNeeded);
+        }
         if self.cx.view.table.incarnation.0 != 0 || self.departure.is_requested() || !self.recovery.may_join()
         {
             return;

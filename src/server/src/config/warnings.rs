@@ -2,7 +2,6 @@
 
 use super::{ByteSize, EventClasses, EvictionPolicy, NodeConfig, RespTls, is_exposed};
 use crate::process;
-use ringdove_core::catalog::shared::SECRET_ADVICE;
 use std::net::{Ipv4Addr, SocketAddr};
 
 impl NodeConfig {
@@ -29,9 +28,6 @@ impl NodeConfig {
                 "passwords and values can be sent to {} in the clear: require TLS with --resp-tls",
                 self.resp
             ));
-        }
-        if self.require_pass.is_some() && !self.seeds.is_empty() && !self.credentials.have_secret() {
-            warnings.push(format!("several nodes with a password need a secret: {SECRET_ADVICE}"));
         }
         if open(admin) {
             warnings.push(format!("the admin page at {} requires no password", self.admin));

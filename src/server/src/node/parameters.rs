@@ -23,7 +23,7 @@ pub(super) fn yes_or_no(is_on: bool) -> &'static str {
     if is_on { "yes" } else { "no" }
 }
 
-/// The values of the parameters that have a setting, except for the numbers of replicas.
+/// The values of the parameters that have a setting.
 fn values_of(config: &NodeConfig) -> Values {
     let (mut values, redis) = (Values::new(), &config.redis_parameters);
     let mut add = |name: &str, value: &dyn ToString| values.insert(name, Value::Text(value.to_string()));
@@ -41,8 +41,10 @@ fn values_of(config: &NodeConfig) -> Values {
     add("timeout", &config.idle_timeout.as_secs());
     add("tcp-keepalive", &config.tcp_keepalive.as_secs());
     add("sentinel-name", &config.sentinel.names.join(","));
+    add("replicas", &config.cluster.replicas);
+    add("min-copies", &config.cluster.min_copies);
     add(SURVIVAL, &config.cluster.survival.as_str());
-    add(EVENTS, &redis.notify_keyspace_events.0);
+    add(EVENTS, &redis.notify_keyspace_events.0.letters());
     add(STREAM_BLOCK_LEN, &redis.stream_block_len_max());
     add(SLOWER_THAN, &redis.slowlog_log_slower_than.map_or(SLOWER_THAN_US_DEFAULT, |us| us.0));
     add(
@@ -80,12 +82,11 @@ pub fn check(mut config: NodeConfig, parameters: &[(&str, &str)]) -> Result<Valu
         let (name, value) = parameters[index];
         let remembered: Option<String> =
             change_one(&mut config, name, value).map_err(|refusal| (index, refusal))?;
-        if let Some(text) = remembered.as_deref().or(values_of(&config).text(name)) {
-            values.insert_text(name, text);
-        } else {
-            values.insert_text("replicas", &config.cluster.replicas.to_string());
-            values.insert_text("min-copies", &config.cluster.min_copies.to_string());
-        }
+        let is_count = |name: &str| matches!(name, "replicas" | "min-copies");
+        values.extend(
+            &values_of(&config).take_if(&|other| other == name || (is_count(other) && is_count(name))),
+        );
+        remembered.into_iter().for_each(|text| values.insert_text(name, &text));
         // Remember a conflict instead of failing at once, because a later parameter may resolve it.
         let since = conflict.map_or(index, |(since, _)| since);
         conflict = config.check_at_runtime().err().map(|Conflict { reason, .. }| (since, reason));
@@ -205,8 +206,7 @@ mod tests {
         let values = ["1", "yes", "512mb", "noeviction", "standalone", "takeover", "Ex"];
         for key in crate::config::Settings::KEYS {
             let Some(name) = change_of(key).parameter() else { continue };
-            let is_declared = values_of(&NodeConfig::default()).get(name).is_some();
-            assert!(is_declared || ["replicas", "min-copies"].contains(&name), "{name}");
+            assert!(values_of(&NodeConfig::default()).get(name).is_some(), "{name}");
             let takes = |value: &str| change(&mut NodeConfig::default(), &[(name, value)]).is_ok();
             assert!(values.into_iter().any(takes), "{name}");
         }
@@ -219,6 +219,7 @@ mod tests {
             ("maxmemory", "DEFAULT", "default"),
             ("maxmemory-policy", "ALLKEYS-LRU", "allkeys-lru"),
             ("ringdove-redirect", "true", "yes"),
+            ("notify-keyspace-events", "nEA", "AEn"),
             ("repl-backlog-size", "2kb", "2048"),
         ] {
             let values = change(&mut NodeConfig::default(), &[(name, value)]).unwrap();

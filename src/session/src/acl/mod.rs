@@ -79,7 +79,11 @@ pub(super) fn acl(
         (AclOp::Log, [count]) => write_log(cx, integer(count)?),
         (AclOp::Save, _) => {
             let mut users: Vec<Arc<User>> = all_users(cx.host);
-            users.retain(|user| cx.host.table().catalog.user(&user.name).is_some());
+            // A line for the password of the password file would bring that password back after the file has changed.
+            let plain: User = User::default_with(cx.host.password());
+            users.retain(|user| {
+                cx.host.table().catalog.user(&user.name).is_some_and(|it| **it.1 != plain || plain.is_open())
+            });
             cx.host.save_acl_file(&users).map_err(CommandError::err)?;
             return change(UserChange::Saved(users));
         }

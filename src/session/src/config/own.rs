@@ -4,9 +4,9 @@ use super::{HOLD_LEVEL, STREAM_BLOCK_LEN};
 use ringdove_core::catalog::Catalog;
 use ringdove_core::catalog::shared::{ACL_FILE, MEMORY_LIMIT, PASSWORD, Value, Values};
 
-/// Whether a parameter describes one machine, so that the members do not share it.
-pub(super) fn is_of_machine(name: &str) -> bool {
-    [MEMORY_LIMIT, HOLD_LEVEL].contains(&name)
+/// Whether the members share a setting by the common rule. The others describe one machine, or apply as flags only when a cluster forms.
+pub(super) fn is_shared(name: &str) -> bool {
+    ![MEMORY_LIMIT, HOLD_LEVEL, "replicas", "min-copies"].contains(&name)
 }
 
 /// What the flags and the files of a node say, and what CONFIG SET has changed on that node alone.
@@ -83,13 +83,12 @@ impl OwnSettings {
 
     /// The values that the node declares to its cluster. A witness counts only for the settings that it was given.
     pub fn declared(&self, is_witness: bool) -> Values {
-        self.flags.clone().take_if(&|name| !is_of_machine(name) && (!is_witness || self.is_given(name)))
+        self.flags.clone().take_if(&|name| is_shared(name) && (!is_witness || self.is_given(name)))
     }
 
     /// The values that the node offers to a cluster that has yet to adopt any.
     pub fn offered(&self, catalog: &Catalog, is_witness: bool) -> Values {
-        self.in_effect(catalog).take_if(&|name| {
-            !is_of_machine(name) && name != ACL_FILE && (!is_witness || self.is_chosen(name))
-        })
+        self.in_effect(catalog)
+            .take_if(&|name| is_shared(name) && name != ACL_FILE && (!is_witness || self.is_chosen(name)))
     }
 }

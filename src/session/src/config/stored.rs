@@ -1,12 +1,14 @@
 //! CONFIG REWRITE, STORED and UNSET, which concern the values that outlast a restart.
 
-use super::own::is_of_machine;
+use super::own::is_shared;
 use super::{HOLD_LEVEL, OwnSettings, canonical_name, visit_all};
 use crate::answer::{Answer, Context};
 use crate::{Host, NodeInfo};
 use ringdove_commands::command::CommandError;
 use ringdove_core::acl::DEFAULT_USER;
-use ringdove_core::catalog::shared::{ACL_FILE, EVENTS, PASSWORD, SURVIVAL, SettingsChange, Value, Values};
+use ringdove_core::catalog::shared::{
+    EVENTS, MEMORY_LIMIT, PASSWORD, SURVIVAL, SettingsChange, Value, Values,
+};
 use ringdove_core::catalog::{Catalog, CatalogChange};
 use ringdove_core::ids::Level;
 use ringdove_core::resp::ReplyWriter;
@@ -42,8 +44,15 @@ pub(crate) fn rewrite(cx: &mut Context<'_, impl Host>) -> Result<Answer, Command
 fn differences(own: &OwnSettings, table: &Table) -> Values {
     let mut values: Values = own.in_effect(&table.catalog);
     values.insert_text(SURVIVAL, table.settings.survival.as_str());
-    values.insert_text(EVENTS, &table.notifications.to_string());
-    if !own.is_given(ACL_FILE) {
+    values.insert_text(EVENTS, &table.notifications.letters());
+    values.insert_text("replicas", &table.settings.replicas.to_string());
+    values.insert_text("min-copies", &table.settings.min_copies.to_string());
+    // An ACL file may define the default user.
+    if table
+        .catalog
+        .user(DEFAULT_USER)
+        .is_none_or(|it| !table.catalog.is_seeded_with(std::slice::from_ref(it.1)))
+    {
         let password = table.default_user(values.password()).passwords.last().copied();
         values.insert(PASSWORD, Value::Password(password));
     }
@@ -67,8 +76,12 @@ pub(crate) fn unset(cx: &mut Context<'_, impl Host>, words: &[&[u8]]) -> Result<
             return Err(CommandError::err(format_args!("'{name}' is no parameter that the cluster stores")));
         }
         let value: Option<&Value> = table.catalog.shared().agreed().get(&name).or(own.flags().get(&name));
-        value.filter(|_| !is_of_machine(&name)).into_iter().for_each(|it| values.insert(&name, it.clone()));
+        value.filter(|_| is_shared(&name)).into_iter().for_each(|it| values.insert(&name, it.clone()));
         names.extend(Some(name).filter(|it| !names.contains(it)));
+    }
+    if names.iter().any(|name| name == MEMORY_LIMIT) {
+        let limit: Values = own.flags().clone().take_if(&|name| name == MEMORY_LIMIT);
+        cx.host.set_parameters(&limit, true).map_err(CommandError::err)?;
     }
     Ok(match shares {
         true => Answer::Catalog(CatalogChange::Settings(SettingsChange::Unset(names, values))),

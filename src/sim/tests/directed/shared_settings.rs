@@ -82,6 +82,19 @@ fn a_flag_applies_some_time_after_the_last_member_without_it_has_gone() {
 }
 
 #[test]
+fn a_stray_flag_does_not_apply_while_the_only_other_member_restarts() {
+    let mut cluster = Fixture::new(empty_cluster(1, 2, Mutation::default()));
+    let old = start(&mut cluster, 0, "noeviction", "word");
+    run_with(&mut cluster, EvictionPolicy::NoEviction);
+    let stray = start(&mut cluster, 1, "allkeys-lru", "word");
+    run_with(&mut cluster, EvictionPolicy::NoEviction);
+    cluster.input(old, |engine, now| engine.admin(now).leave());
+    assert!(cluster.run_until(60 * SECOND_US, |it| !it.engine(stray).table().members.contains_key(&old)));
+    cluster.run(30 * SECOND_US);
+    assert_eq!(cluster.engine(stray).config().eviction, EvictionPolicy::NoEviction);
+}
+
+#[test]
 fn the_rise_of_the_level_adopts_a_password_and_a_cautious_policy_although_a_member_dies() {
     for seed in seeds(0..6) {
         let mut cluster = Fixture::new(empty_cluster(seed, 2, Mutation::default()));

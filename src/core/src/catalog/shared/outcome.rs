@@ -50,7 +50,7 @@ impl Outcome {
         };
         match change {
             Settings(change) => outcome.change_settings(table, by, change)?,
-            Users(change) => outcome.follow_command(table, change)?,
+            Users(change) => outcome.follow_command(table, by, change)?,
             SourceUsers(_, change) => outcome.change_users(table, change, false)?,
             _ => {}
         }
@@ -101,9 +101,10 @@ impl Outcome {
     fn change_settings(&mut self, table: &Table, by: NodeId, change: &SettingsChange) -> Result<(), Refusal> {
         let values: &Values = match change {
             SettingsChange::Declare { declaration, offer, users } => {
+                let is_repeated: bool = self.shared.declaration_of(by) == Some(declaration);
                 self.record(table, by, declaration);
                 return match self.shared.is_adopted {
-                    true => self.agree(table, users.as_deref()),
+                    true => self.agree(table, users.as_deref(), is_repeated),
                     false => self.adopt(table, offer),
                 };
             }
@@ -181,37 +182,67 @@ impl Outcome {
         if is_upgrade || !takes_password {
             self.revoke_files();
         }
+        // A file that only some members have read may come from ACL SAVE.
+        let files = self.shared.declared.iter().filter_map(|it| it.0.values.get(ACL_FILE));
+        let files: Vec<Value> =
+            files.filter(|_| is_upgrade && agreed.get(ACL_FILE).is_none()).cloned().collect();
+        files.into_iter().for_each(|file| self.note_outdated(file));
         let stored = table.catalog.stored_parameters().filter(|(name, _)| *name != MEMORY_LIMIT);
         self.removed.extend(stored.map(|(name, _)| Catalog::setting_of_parameter(name)));
         (self.shared.agreed, self.shared.is_adopted) = (agreed, true);
         Ok(())
     }
 
-    /// Applies the new agreements. One on an ACL file waits for a declaration that brings the file's `users`.
-    fn agree(&mut self, table: &Table, users: Option<&[Arc<User>]>) -> Result<(), Refusal> {
+    /// Applies the new agreements. One on an ACL file waits for a declaration that brings the file's `users`. `is_repeated` says that
+    /// no declaration has changed, so that the members agree only because one of them has gone.
+    fn agree(
+        &mut self,
+        table: &Table,
+        users: Option<&[Arc<User>]>,
+        is_repeated: bool,
+    ) -> Result<(), Refusal> {
         // The order of the names lets a password replace that of an ACL file.
         for (name, value) in self.shared.new_agreements(table).unwrap_or_default().iter() {
+            let is_outdated: bool = self.shared.outdated.contains(value);
             match value {
-                Value::AclFile(Some(file)) if !self.shared.outdated.contains(value) => {
+                Value::AclFile(Some(file)) if !is_outdated => {
                     let Some(users) = users.filter(|users| FileDigest::of(users) == *file) else { continue };
                     self.change_users(table, &UserChange::Load(users.to_vec()), self.may_file_open())?;
+                    self.forget_outdated(value);
                 }
-                // A missing file is no explicit step, so the password stays.
-                Value::Password(None) => {}
-                value => self.set(name, value)?,
+                Value::Password(Some(_)) if !(is_outdated && is_repeated) => {
+                    self.set(name, value)?;
+                    self.forget_outdated(value);
+                }
+                Value::Text(_) => self.set(name, value)?,
+                // Neither a missing file nor an outdated one is an explicit step.
+                Value::AclFile(_) => self.forget_outdated(value),
+                Value::Password(_) => {}
             }
-            self.note_agreement(name, value);
+            self.shared.agreed.insert(name, value.clone());
         }
         Ok(())
     }
 
-    fn note_agreement(&mut self, name: &str, value: &Value) {
-        self.shared.agreed.insert(name, value.clone());
+    /// Forgets the outdated values of the same kind as `value`.
+    fn forget_outdated(&mut self, value: &Value) {
         self.shared.outdated.retain(|it| std::mem::discriminant(it) != std::mem::discriminant(value));
     }
 
+    /// Records that the members have the ACL file with these users. They have read their files before, and must not agree on those later.
+    fn agree_on_file(&mut self, users: &[Arc<User>]) {
+        let file = Value::AclFile(Some(FileDigest::of(users)));
+        self.forget_outdated(&file);
+        for (Declaration { values, .. }, _) in &mut self.shared.declared {
+            if matches!(values.get(ACL_FILE), Some(Value::AclFile(Some(_)))) {
+                values.insert(ACL_FILE, file.clone());
+            }
+        }
+        self.shared.agreed.insert(ACL_FILE, file);
+    }
+
     /// Applies a change of the users that a command or a starting node requests.
-    fn follow_command(&mut self, table: &Table, change: &UserChange) -> Result<(), Refusal> {
+    fn follow_command(&mut self, table: &Table, by: NodeId, change: &UserChange) -> Result<(), Refusal> {
         let may_open: bool = match change {
             UserChange::Load(_) => self.may_file_open(),
             UserChange::Seed(_) => !self.shared.is_adopted,
@@ -223,17 +254,15 @@ impl Outcome {
             UserChange::Set(name, rules) if name == DEFAULT_USER && rules.iter().any(resets) => {
                 self.revoke_files()
             }
-            UserChange::Saved(users) => self.note_outdated(Value::AclFile(Some(FileDigest::of(users)))),
-            UserChange::Load(users) => {
+            // An earlier save has been overwritten on this member, so only an operator can give that file to all members.
+            UserChange::Saved(users)
+                if table.members.values().any(|it| it.node != by && table.counts(it)) =>
+            {
                 let file = Value::AclFile(Some(FileDigest::of(users)));
-                self.note_agreement(ACL_FILE, &file);
-                // The members have read their files before this one, and must not agree on those files later.
-                for (Declaration { values, .. }, _) in &mut self.shared.declared {
-                    if matches!(values.get(ACL_FILE), Some(Value::AclFile(Some(_)))) {
-                        values.insert(ACL_FILE, file.clone());
-                    }
-                }
+                self.forget_outdated(&file);
+                self.note_outdated(file);
             }
+            UserChange::Saved(users) | UserChange::Load(users) => self.agree_on_file(users),
             _ => {}
         }
         Ok(())
@@ -259,8 +288,8 @@ impl Outcome {
 
     /// Revokes the passwords of the members' files.
     fn revoke_files(&mut self) {
-        let declared = self.shared.declared.iter().filter_map(|it| it.0.values.password());
-        for password in declared.filter(|&it| self.shared.is_new(it)).collect::<Vec<PasswordHash>>() {
+        let all = self.shared.declared.iter().map(|it| &it.0.values).chain([&self.shared.agreed]);
+        for password in all.filter_map(Values::password).collect::<Vec<PasswordHash>>() {
             self.note_outdated(Value::Password(Some(password)));
         }
     }

@@ -232,8 +232,21 @@ fn a_password_file_guards_its_own_node_first_and_only_a_command_removes_the_pass
     cluster.users(1, UserChange::Load(file(&["app"])));
     (1..=2).for_each(|member| cluster.start_with(member, &file(&["other"])));
     assert_eq!((cluster.accepted(0), cluster.names()), (vec![1], vec!["other"]));
+    cluster.declare(1, "requirepass=1");
     cluster.set("requirepass=0");
-    assert_eq!(cluster.accepted(0), ALL);
+    assert_eq!((cluster.accepted(0), cluster.accepted(1)), (ALL.into(), vec![1]));
+}
+
+#[test]
+fn a_departure_brings_no_revoked_password_back() {
+    let mut cluster = Cluster::formed(3, "requirepass=1");
+    (1..=2).for_each(|member| cluster.declare(member, "requirepass=2"));
+    cluster.set("requirepass=3");
+    cluster.table.members.remove(&NodeId(3));
+    cluster.declare(1, "requirepass=2");
+    cluster.join(4);
+    cluster.declare(4, "requirepass=1");
+    assert_eq!([0, 1, 2].map(|own| cluster.accepted(own)), [[3]; 3]);
 }
 
 #[test]
@@ -287,12 +300,34 @@ fn neither_a_saved_file_nor_one_from_before_a_load_applies() {
     cluster.table.members.remove(&NodeId(1));
     assert_eq!(cluster.table.catalog.shared().new_agreements(&cluster.table), Some(Values::new()));
 
+    cluster.join(3);
+    cluster.start_with(3, &file(&["a"]));
     cluster.users(2, UserChange::Saved(file(&["a", "saved"])));
     cluster.users(2, UserChange::Set("later".into(), Vec::new()));
     for users in [file(&["a"]), file(&["a", "saved"])] {
-        cluster.start_with(2, &users);
+        (2..=3).for_each(|member| cluster.start_with(member, &users));
         assert_eq!(cluster.names(), ["a", "later"]);
     }
+}
+
+#[test]
+fn a_saved_file_revokes_once_it_is_edited_back() {
+    let mut cluster = Cluster::new(1);
+    cluster.start_with(1, &file(&["a"]));
+    cluster.users(1, UserChange::Set("b".into(), vec![Rule::Enable(true), Rule::NoPassword]));
+    cluster.users(1, UserChange::Saved(file(&["a", "b"])));
+    cluster.start_with(1, &file(&["a"]));
+    assert_eq!(cluster.names(), ["a"]);
+}
+
+#[test]
+fn a_file_that_some_members_had_at_the_upgrade_does_not_apply() {
+    let mut cluster = Cluster { is_upgrade: true, ..Cluster::new(2) };
+    cluster.start_with(1, &file(&["a"]));
+    cluster.start_with(2, &file(&["a", "saved"]));
+    cluster.users(1, UserChange::Delete(["a".to_owned()].into()));
+    cluster.start_with(1, &file(&["a", "saved"]));
+    assert_eq!(cluster.names(), ["saved"]);
 }
 
 #[test]

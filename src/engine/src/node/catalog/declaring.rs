@@ -20,6 +20,8 @@ use std::sync::Arc;
 const REPEAT_US: u64 = 1_000_000;
 /// If the members agree only because a member has gone, the agreement waits for this long. That member may be restarting.
 const DEPARTURE_US: u64 = 10_000_000;
+/// The same time if one data node is left, whose flag may be a stray one.
+const LONE_DEPARTURE_US: u64 = 3_600_000_000;
 
 /// A node's own settings, and the state of their declaration. A node without any settings declares nothing.
 #[derive(Default)]
@@ -66,7 +68,10 @@ impl Declaring {
             _ if recorded != Some(&self.declaration(cx)) => Some(now_us),
             Some(_) if !shared.is_adopted() => Some(now_us),
             Some(new) if new.iter().any(can_apply) => {
-                self.due_us.filter(|&us| us > now_us).or(Some(now_us + DEPARTURE_US))
+                let is_lone: bool =
+                    table.members.values().filter(|it| it.weight > 0 && table.counts(it)).nth(1).is_none();
+                let due_us: u64 = now_us + if is_lone { LONE_DEPARTURE_US } else { DEPARTURE_US };
+                Some(self.due_us.filter(|&us| us > now_us).map_or(due_us, |us| us.min(due_us)))
             }
             _ => None,
         };
