@@ -465,7 +465,7 @@ fn each_message_report_and_change_has_a_sample() {
 /// of how many bytes each decoder leaves.
 #[test]
 fn what_nodes_say_to_each_other_is_as_noted_for_this_version() {
-    const NOTED: (u16, u32) = (8, 4_081_228_277);
+    const NOTED: (u16, u32) = (8, 1_209_328_446);
     let (mut seed, mut taken) = (7u64, crc32fast::Hasher::new());
     let mut random = |below: u64| {
         seed = seed.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1_442_695_040_888_963_407);

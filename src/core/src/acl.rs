@@ -219,7 +219,7 @@ impl User {
         self.passwords = password.into_iter().collect();
     }
 
-    /// Whether every password is accepted. [`Table::default_user`](crate::table::Table::default_user) adds the passwords of files.
+    /// Whether every password is accepted. [`default_user`](crate::catalog::shared::default_user) adds the passwords of files.
     pub fn is_open(&self) -> bool {
         self.needs_no_password || (self.uses_node_password && self.passwords.is_empty())
     }

@@ -74,6 +74,7 @@ use contact::Contact;
 pub use departure::UnreplicatedData;
 pub(crate) use departure::unreplicated;
 pub(crate) use detector::detect_failures;
+pub use doors::Doors;
 pub use join::{DialResult, Seeds};
 pub use link_health::FaultyLink;
 pub(crate) use link_health::update_link_health;

@@ -106,7 +106,7 @@ pub(crate) fn set(
         local.take_if(&|name| if shares { own::is_shared(name) } else { name == STREAM_BLOCK_LEN });
     let change = CatalogChange::Settings(SettingsChange::Set(shared.clone()));
     if let Some((name, _)) = local.iter().next() {
-        if shares && let Err(refusal) = cx.host.table().satisfied_since(cx.host.me(), &change) {
+        if shares && let Err(refusal) = change.satisfied_in(cx.host.table(), cx.host.me()) {
             return Err(CommandError::Text(refusal.to_string()));
         }
         cx.host.set_parameters(&local, !shared.is_empty()).map_err(|reason| failed(name, &reason))?;

@@ -96,7 +96,7 @@ pub trait NodeInfo {
     fn key_counts(&self) -> KeyCounts {
         KeyCounts::default()
     }
-    /// The node's own password, which [`Table::default_user`] combines with those of the cluster.
+    /// The node's own password, which [`default_user`](ringdove_core::catalog::shared::default_user) combines with those of the cluster.
     fn password(&self) -> Option<PasswordHash>;
     /// Whether the node refuses clients from other machines while the default user needs no password.
     fn is_protected(&self) -> bool {

@@ -168,6 +168,18 @@ impl CatalogChange {
         }
     }
 
+    /// Validates the change as a request of the member `by`. If the change would have no effect, returns a table version since which
+    /// that has been so.
+    ///
+    /// # Errors
+    /// If the catalog would refuse the change.
+    pub fn satisfied_in(&self, table: &Table, by: NodeId) -> Result<Option<TableVersion>, Refusal> {
+        match Outcome::of(table, by, self)? {
+            Some(outcome) => Ok(outcome.is_reached_by(table).then_some(table.catalog.version())),
+            None => table.catalog.satisfied_since(self),
+        }
+    }
+
     /// Whether the contents of the catalog can make this change fail.
     pub fn may_be_refused(&self) -> bool {
         matches!(
@@ -262,22 +274,6 @@ impl Table {
         true
     }
 
-    /// Validates a change that the member `by` requests. If the change would have no effect, returns a table version since which
-    /// that has been so.
-    ///
-    /// # Errors
-    /// If the catalog would refuse the change.
-    pub fn satisfied_since(
-        &self,
-        by: NodeId,
-        change: &CatalogChange,
-    ) -> Result<Option<TableVersion>, Refusal> {
-        match Outcome::of(self, by, change)? {
-            Some(outcome) => Ok(outcome.is_reached_by(self).then_some(self.catalog.version())),
-            None => self.catalog.satisfied_since(change),
-        }
-    }
-
     /// Makes a change, unless it is refused.
     fn apply_to_catalog(&mut self, by: NodeId, change: &CatalogChange) -> Result<(), Refusal> {
         if let Some(outcome) = Outcome::of(self, by, change)? {
@@ -311,7 +307,7 @@ impl Table {
 }
 
 impl Catalog {
-    /// [`Table::satisfied_since`] for a change that needs only the catalog.
+    /// [`CatalogChange::satisfied_in`] for a change that needs only the catalog.
     fn satisfied_since(&self, change: &CatalogChange) -> Result<Option<TableVersion>, Refusal> {
         self.check_role(change)?;
         let state = &*self.0;

@@ -126,8 +126,8 @@ impl Shared {
     fn tally(&self, table: &Table) -> Vec<Disagreement<'_>> {
         let mut all: Vec<Disagreement<'_>> = Vec::new();
         for (declaration, nodes) in &self.declared {
-            let counts = |node: &NodeId| table.members.get(node).is_some_and(|it| table.counts(it));
-            let nodes: Vec<NodeId> = nodes.iter().copied().filter(counts).collect();
+            let is_counted = |node: &NodeId| table.members.get(node).is_some_and(|it| counts(table, it));
+            let nodes: Vec<NodeId> = nodes.iter().copied().filter(is_counted).collect();
             for (name, value) in declaration.values.iter().filter(|_| !nodes.is_empty()) {
                 let at: usize = all.iter().position(|it| it.name == name).unwrap_or(all.len());
                 all.extend((at == all.len()).then(|| Disagreement { name, values: Vec::new() }));
@@ -151,7 +151,7 @@ impl Shared {
     /// The adoption does not wait for members that are down.
     pub fn new_agreements(&self, table: &Table) -> Option<Values> {
         let is_awaited =
-            |it: &&Member| if self.is_adopted { table.counts(it) } else { table.is_live(it.node) };
+            |it: &&Member| if self.is_adopted { counts(table, it) } else { table.is_live(it.node) };
         if table.members.values().filter(is_awaited).any(|it| self.declaration_of(it.node).is_none()) {
             return None;
         }
@@ -173,36 +173,33 @@ impl Shared {
     }
 }
 
-impl Table {
-    /// Whether a member's declaration counts. A member that is down counts if it may return with its data directory.
-    pub fn counts(&self, member: &Member) -> bool {
-        self.is_live(member.node)
-            || (self.has_store(member.node)
-                && !self.has_successor(member.node)
-                && self.live_members().all(|other| other.quic != member.quic))
-    }
+/// Whether a member's declaration counts. A member that is down counts if it may return with its data directory.
+pub fn counts(table: &Table, member: &Member) -> bool {
+    table.is_live(member.node)
+        || (table.has_store(member.node)
+            && !table.has_successor(member.node)
+            && table.live_members().all(|other| other.quic != member.quic))
+}
 
-    /// The user `default` as it behaves at a node whose own password is `own`. The result does not [use](User::uses_node_password)
-    /// a further password.
-    pub fn default_user(&self, own: Option<PasswordHash>) -> Arc<User> {
-        let (shared, mut user) = (self.catalog.shared(), self.catalog.stored_default());
-        let mut further: Vec<PasswordHash> = Vec::new();
-        if !shared.is_adopted {
-            further.extend(own.filter(|_| user.uses_node_password));
-        } else {
-            further.extend(own.filter(|&own| user.is_open() || shared.is_new(own)));
-            // The password file of another member must not lock out the clients of a node without one.
-            if !user.is_open() || !further.is_empty() {
-                let counts = |node: &NodeId| self.members.get(node).is_some_and(|it| self.counts(it));
-                let declared = shared.declared.iter().filter(|(_, nodes)| nodes.iter().any(counts));
-                further
-                    .extend(declared.filter_map(|it| it.0.values.password()).filter(|&it| shared.is_new(it)));
-            }
+/// The user `default` as it behaves at a node whose own password is `own`. The result does not [use](User::uses_node_password)
+/// a further password.
+pub fn default_user(table: &Table, own: Option<PasswordHash>) -> Arc<User> {
+    let (shared, mut user) = (table.catalog.shared(), table.catalog.stored_default());
+    let mut further: Vec<PasswordHash> = Vec::new();
+    if !shared.is_adopted {
+        further.extend(own.filter(|_| user.uses_node_password));
+    } else {
+        further.extend(own.filter(|&own| user.is_open() || shared.is_new(own)));
+        // The password file of another member must not lock out the clients of a node without one.
+        if !user.is_open() || !further.is_empty() {
+            let is_counted = |node: &NodeId| table.members.get(node).is_some_and(|it| counts(table, it));
+            let declared = shared.declared.iter().filter(|(_, nodes)| nodes.iter().any(is_counted));
+            further.extend(declared.filter_map(|it| it.0.values.password()).filter(|&it| shared.is_new(it)));
         }
-        (user.needs_no_password, user.uses_node_password) = (user.is_open() && further.is_empty(), false);
-        for password in further {
-            user.passwords.extend(Some(password).filter(|it| !user.passwords.contains(it)));
-        }
-        Arc::new(user)
     }
+    (user.needs_no_password, user.uses_node_password) = (user.is_open() && further.is_empty(), false);
+    for password in further {
+        user.passwords.extend(Some(password).filter(|it| !user.passwords.contains(it)));
+    }
+    Arc::new(user)
 }

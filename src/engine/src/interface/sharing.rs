@@ -91,7 +91,7 @@ impl Summary {
         self.users_state
     }
 
-    /// See [`EngineView::is_guarded`](super::EngineView::is_guarded).
+    /// See [`Doors::is_guarded`](crate::node::Doors::is_guarded).
     #[inline]
     pub fn is_guarded(&self) -> bool {
         self.is_guarded
@@ -173,7 +173,7 @@ impl Engine {
             table: view.table.clone(),
             config: view.config,
             users_state: self.view().users_state(),
-            is_guarded: self.node.is_guarded(),
+            is_guarded: self.view().doors().is_guarded(),
             is_monitored: view.reported.commands,
             pause: view.pause,
             no_touch: self.no_touch.clone(),

@@ -8,8 +8,8 @@ use crate::lane::{BusyLane, Lane, Lanes};
 use crate::membership::MembershipCounters;
 use crate::message::{Load, Rival, Shortage};
 use crate::node::bootstrap::Reason;
+use crate::node::{Doors, UpgradeStep, other_users};
 use crate::node::{LevelObstacle, Node, UnreplicatedData, unreplicated};
-use crate::node::{UpgradeStep, other_users};
 use crate::partition::Partition;
 use crate::peers::Peers;
 use crate::stats::Stats;
@@ -336,14 +336,9 @@ impl<'a> EngineView<'a> {
         &self.node.catalog.declaring.own
     }
 
-    /// Whether the user `default` needs a password or is off, as far as this node knows. Holders of the built-in secret must then log in.
-    pub fn is_guarded(&self) -> bool {
-        self.node.is_guarded()
-    }
-
-    /// Whether this node refuses a link with `node`, which has only the built-in secret.
-    pub fn refuses_built_in_secret(&self, node: NodeId) -> bool {
-        self.node.refuses_built_in_secret(node)
+    /// What the built-in secret opens at this node.
+    pub fn doors(&self) -> Doors<'a> {
+        Doors::of(self.node)
     }
 
     /// The upgrade step for lack of which this node holds the level of its cluster.

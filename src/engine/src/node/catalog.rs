@@ -26,7 +26,7 @@ use declaring::Declaring;
 use propagation::Propagation;
 use ringdove_commands::op::{Failure, Submitted, append_error};
 use ringdove_core::acl::{PasswordHash, User};
-use ringdove_core::catalog::shared::PROTECTED_MODE;
+use ringdove_core::catalog::shared::{PROTECTED_MODE, default_user};
 use ringdove_core::catalog::{CatalogChange, CatalogRequest, Refusal};
 use ringdove_core::ids::{NodeId, TableVersion};
 use ringdove_core::outcome::{OpOutcome, RequestId, Unavailable};
@@ -116,7 +116,7 @@ fn decide_locally(cx: &Context, change: &CatalogChange) -> Option<(TableVersion,
     // A client recovers from a script load that was wrongly skipped, but not from a skipped change of users or functions.
     let is_safe: bool = matches!(change, CatalogChange::LoadScript(_)) || hears_leader(cx);
     let is_current = is_safe && learns_of_changes(cx) && has_latest_table(cx);
-    match is_current.then(|| table.satisfied_since(cx.view.me, change))? {
+    match is_current.then(|| change.satisfied_in(table, cx.view.me))? {
         Ok(version) => Some((version?, None)),
         Err(refusal) => Some((table.catalog.version(), Some(refusal))),
     }
@@ -176,7 +176,7 @@ impl CatalogClient {
             .filter(|_| self.awaits_cluster(&cx.view.table))
             .and_then(Seeding::default_user);
         in_file.is_some_and(|user| user.is_guarded())
-            || table.default_user(cx.view.config.password).is_guarded()
+            || default_user(table, cx.view.config.password).is_guarded()
     }
 
     /// Follows a change of the catalog, of the members or of this node's own settings.
@@ -425,8 +425,7 @@ impl CatalogClient {
     fn host_name_plan(&self, view: &NodeView) -> Option<Result<CatalogChange, String>> {
         let member = view.table.members.get(&view.me).filter(|_| view.table.is_live(view.me))?;
         let change: CatalogChange = view.table.change_of_host_name(member, self.host_name.as_deref())?;
-        let refusal =
-            || view.table.satisfied_since(view.me, &change).err().map(|refusal| refusal.to_string());
+        let refusal = || change.satisfied_in(&view.table, view.me).err().map(|refusal| refusal.to_string());
         Some(obstacle_to(view, &change).or_else(refusal).map_or(Ok(change), Err))
     }
 

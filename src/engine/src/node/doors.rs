@@ -3,8 +3,10 @@
 //! **Invariant.** While the user `default` is *guarded*, which means that it needs a password or is off, the built-in secret admits no
 //! client without a login. At level 8, it admits no node either.
 
+use super::catalog::CatalogClient;
 use super::{Context, Node};
 use crate::context::UpgradeStep;
+use ringdove_core::catalog::shared::counts;
 use ringdove_core::ids::{Level, NodeId};
 use ringdove_core::table::Table;
 
@@ -13,7 +15,7 @@ pub(super) fn missing_step(cx: &Context, is_guarded: bool, has_chosen_mode: bool
     let (table, config, me) = (&cx.view.table, &cx.view.config, cx.view.me);
     // A node stays a member of a larger cluster while its only peer restarts.
     let has_peer: bool = cx.view.missing_step == Some(UpgradeStep::Secret)
-        || (table.is_live(me) && table.members.values().any(|it| it.node != me && table.counts(it)));
+        || (table.is_live(me) && table.members.values().any(|it| it.node != me && counts(table, it)));
     match is_guarded {
         _ if table.level >= Level::CLOSED_DOORS => None,
         true => (!config.has_secret && has_peer).then_some(UpgradeStep::Secret),
@@ -21,20 +23,34 @@ pub(super) fn missing_step(cx: &Context, is_guarded: bool, has_chosen_mode: bool
     }
 }
 
-impl Node {
-    /// Whether the user `default` is guarded, according to this node's cluster, data directory or own settings.
-    pub(crate) fn is_guarded(&self) -> bool {
-        self.catalog.is_guarded(&self.cx, self.recovery.former_table(&self.cx.view))
+/// What the built-in secret opens at a node.
+#[derive(Clone, Copy)]
+pub struct Doors<'a> {
+    cx: &'a Context,
+    catalog: &'a CatalogClient,
+    /// The table of the node's cluster, or that of its data directory.
+    table: &'a Table,
+}
+
+impl<'a> Doors<'a> {
+    pub(crate) fn of(Node { cx, catalog, recovery, .. }: &'a Node) -> Doors<'a> {
+        Doors { cx, catalog, table: recovery.former_table(&cx.view) }
     }
 
-    /// Whether this node refuses a link with `node`, which has only the built-in secret.
-    pub(crate) fn refuses_built_in_secret(&self, node: NodeId) -> bool {
-        let table: &Table = self.recovery.former_table(&self.cx.view);
-        table.level >= Level::CLOSED_DOORS && !table.members.contains_key(&node) && self.is_guarded()
+    /// Whether the user `default` is guarded, as far as the node knows. Clients with the built-in secret must then log in.
+    pub fn is_guarded(self) -> bool {
+        self.catalog.is_guarded(self.cx, self.table)
     }
 
-    /// Whether this node must not enter a cluster of several nodes at `level`.
-    pub(super) fn lacks_secret_for(&self, level: Level) -> bool {
+    /// Whether the node refuses a link with `peer`, which has only the built-in secret.
+    pub fn refuses_built_in_secret(self, peer: NodeId) -> bool {
+        self.table.level >= Level::CLOSED_DOORS
+            && !self.table.members.contains_key(&peer)
+            && self.is_guarded()
+    }
+
+    /// Whether the node must not enter a cluster of several nodes at `level`.
+    pub(super) fn lacks_secret_for(self, level: Level) -> bool {
         level >= Level::CLOSED_DOORS && !self.cx.view.config.has_secret && self.is_guarded()
     }
 }

@@ -9,7 +9,7 @@
 //! *founder*.
 
 use super::claims::Claims;
-use super::{Addresses, Contact, Context, Directories, Node, Output, Recovery, Voting};
+use super::{Addresses, Contact, Context, Directories, Doors, Node, Output, Recovery, Voting};
 use crate::context::NodeView;
 use crate::controller::Controller;
 use crate::message::{DirectoryMessage, Message};
@@ -706,7 +706,7 @@ impl Node {
         let step = self.joining.evaluate_seeds(&self.cx, &self.directories, own, seeds);
         let would_form: bool =
             matches!(step, BootstrapStep::Form { needed: 2.. } | BootstrapStep::Wait(Reason::Turn(_)));
-        if would_form && self.lacks_secret_for(self.cx.first_level()) {
+        if would_form && Doors::of(self).lacks_secret_for(self.cx.first_level()) {
             self.cx.queues.emit(Output::SecretNeeded);
         } else if let BootstrapStep::Form { needed } = step
             && !self.departure.is_requested()
@@ -746,7 +746,7 @@ impl Node {
         let stored: &Table = self.recovery.former_table(&self.cx.view);
         if self.recovery.is_returning()
             && stored.live_members().nth(1).is_some()
-            && self.lacks_secret_for(stored.level)
+            && Doors::of(self).lacks_secret_for(stored.level)
         {
             return self.cx.queues.emit(Output::SecretNeeded);
         }
@@ -754,7 +754,7 @@ impl Node {
         {
             return;
         }
-        let lacks_secret: bool = self.lacks_secret_for(Level::CLOSED_DOORS);
+        let lacks_secret: bool = Doors::of(self).lacks_secret_for(Level::CLOSED_DOORS);
         let Node { cx, joining, contact, directories, recovery, .. } = self;
         let Some(cluster) = joining.next_join_request(cx, contact, directories, recovery) else {
             return;

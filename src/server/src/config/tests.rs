@@ -171,6 +171,7 @@ fn every_setting_can_come_from_every_source() {
         ("threads", "auto"),
         ("lane-timeout", "20s"),
         ("hold-level", "true"),
+        ("protected-mode", "no"),
         ("copy-rate", "100mb"),
         ("observer-rate", "10mb"),
         ("observer-buffer", "1mb"),

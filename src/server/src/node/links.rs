@@ -156,8 +156,8 @@ impl Links for NodeLinks {
 
     fn refuses_built_in_secret(&self, hello: &Hello) -> bool {
         self.core.inspect(|engine, _| match hello.role {
-            Role::Node => engine.refuses_built_in_secret(hello.node),
-            Role::Client => engine.is_guarded(),
+            Role::Node => engine.doors().refuses_built_in_secret(hello.node),
+            Role::Client => engine.doors().is_guarded(),
         })
     }
 

@@ -27,6 +27,7 @@ use super::host::{Host, NodeInfo};
 use ringdove_commands::command::permissions::{check_permission, parse_rules, parse_user_name};
 use ringdove_commands::command::{AclOp, CommandError, resolve, write_categories, write_category};
 use ringdove_core::acl::{DEFAULT_USER, NAME_BYTES_MAX, PasswordHash, Rule, Selector, User};
+use ringdove_core::catalog::shared::default_user;
 use ringdove_core::catalog::{CatalogChange, CatalogRequest, Refusal, UserChange};
 use ringdove_core::ids::Level;
 use ringdove_core::number::parse_integer;
@@ -111,7 +112,7 @@ fn stored_name(name: &[u8]) -> Option<&str> {
 /// The user of this name, as it behaves at a node whose own password is `own`. The default user always exists.
 pub(super) fn find_user(table: &Table, name: &[u8], own: Option<PasswordHash>) -> Option<Arc<User>> {
     match stored_name(name)? {
-        DEFAULT_USER => Some(table.default_user(own)),
+        DEFAULT_USER => Some(default_user(table, own)),
         name => table.catalog.user(name).map(|(_, user)| user.clone()),
     }
 }
@@ -121,7 +122,7 @@ fn all_users(node: &impl NodeInfo) -> Vec<Arc<User>> {
     let mut users: Vec<_> =
         node.table().catalog.users().filter(|it| it.name != DEFAULT_USER).cloned().collect();
     let at: usize = users.partition_point(|user| user.name.as_str() < DEFAULT_USER);
-    users.insert(at, node.table().default_user(node.password()));
+    users.insert(at, default_user(node.table(), node.password()));
     users
 }
 

@@ -11,6 +11,7 @@ use bytes::Bytes;
 use ringdove_commands::command::permissions::{Denial, check_outer, check_permission};
 use ringdove_commands::command::{CommandError, CommandSpec, Route, SessionOp, lookup, resolve};
 use ringdove_core::acl::{DEFAULT_USER, KeyAccess, User};
+use ringdove_core::catalog::shared::default_user;
 use ringdove_core::mutants::Mutant;
 use ringdove_core::pubsub::{Kind, Registry};
 use std::sync::Arc;
@@ -31,7 +32,7 @@ impl Session {
         }
         let is_verified: bool = self.login.is_valid(&self.info.user, host.table());
         if !is_verified {
-            let user: Arc<User> = host.table().default_user(host.password());
+            let user: Arc<User> = default_user(host.table(), host.password());
             self.is_denied |= is_stranger && !user.is_guarded();
             match user.admits(self.login.password) && !self.is_denied {
                 _ if !is_default => return Err(Revoked),
@@ -84,7 +85,7 @@ impl Session {
 
     /// Whether AUTH without a user's name is pointless, because the default user accepts every password.
     pub(crate) fn is_default_open(&self, host: &impl Host) -> bool {
-        self.knows_users() && host.table().default_user(host.password()).is_open()
+        self.knows_users() && default_user(host.table(), host.password()).is_open()
     }
 
     /// Makes `name` the client's user if `password` is right. Otherwise the client keeps its user.

@@ -7,7 +7,7 @@ use crate::{Host, NodeInfo};
 use ringdove_commands::command::CommandError;
 use ringdove_core::acl::DEFAULT_USER;
 use ringdove_core::catalog::shared::{
-    EVENTS, MEMORY_LIMIT, PASSWORD, SURVIVAL, SettingsChange, Value, Values,
+    EVENTS, MEMORY_LIMIT, PASSWORD, SURVIVAL, SettingsChange, Value, Values, default_user,
 };
 use ringdove_core::catalog::{Catalog, CatalogChange};
 use ringdove_core::ids::Level;
@@ -53,7 +53,7 @@ fn differences(own: &OwnSettings, table: &Table) -> Values {
         .user(DEFAULT_USER)
         .is_none_or(|it| !table.catalog.is_seeded_with(std::slice::from_ref(it.1)))
     {
-        let password = table.default_user(values.password()).passwords.last().copied();
+        let password = default_user(table, values.password()).passwords.last().copied();
         values.insert(PASSWORD, Value::Password(password));
     }
     values.clone().take_if(&|name| values.get(name) != own.flags().get(name))

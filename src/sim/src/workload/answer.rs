@@ -49,7 +49,7 @@ impl Reply {
     /// Decodes a reply as a Redis client does, by inferring the `OpOutcome` from the error code.
     pub(super) fn by_its_code(bytes: &[u8]) -> Reply {
         let outcome = match bytes.split(|&byte| byte == b' ').next() {
-            Some(b"-TRYAGAIN") => OpOutcome::NotRun(Unavailable::TryAgain),
+            Some(b"-TRYAGAIN" | b"-LOADING") => OpOutcome::NotRun(Unavailable::TryAgain),
             Some(b"-NOREPLICAS") => OpOutcome::NotRun(Unavailable::NoReplicas),
             Some(b"-CLUSTERDOWN") => OpOutcome::NotRun(Unavailable::NoPrimary),
             Some(b"-INDOUBT") => OpOutcome::InDoubt,

@@ -727,12 +727,12 @@ fn violation(cluster: &Cluster, invariant: &'static str, detail: String) -> Viol
     Violation { invariant, detail, at_us: cluster.now().mono_us }
 }
 
-/// Whether a node has a partition table.
+/// Whether a node has a partition table, and knows the users of that cluster.
 fn has_cluster(cluster: &Cluster, node: NodeId) -> bool {
-    cluster.engine(node).table().incarnation.0 != 0
+    cluster.engine(node).users_state() == ringdove_session::UsersState::Known
 }
 
-/// The nodes that have a partition table, and are not paused.
+/// The nodes that [have a cluster](has_cluster), and are not paused.
 fn running_in_cluster(cluster: &Cluster) -> Vec<NodeId> {
     cluster.live().into_iter().filter(|&node| cluster.runs(node) && has_cluster(cluster, node)).collect()
 }

@@ -24,7 +24,7 @@ fn run_with(cluster: &mut Cluster, policy: EvictionPolicy) {
         let mut known = cluster.live();
         known.retain(|&node| cluster.engine(node).users_state() == UsersState::Known);
         for &node in &known {
-            assert!(cluster.engine(node).is_guarded(), "{node} is open");
+            assert!(cluster.engine(node).doors().is_guarded(), "{node} is open");
             assert_eq!(cluster.engine(node).config().eviction, policy, "{node}");
         }
         known == cluster.live() && whole(cluster)

@@ -2,7 +2,7 @@
 
 use super::{
     ACL_FILE, Declaration, EVENTS, EVICTION, FileDigest, MEMORY_LIMIT, Offer, PASSWORD, PROTECTED_MODE,
-    SURVIVAL, SettingsChange, Shared, Value, Values,
+    SURVIVAL, SettingsChange, Shared, Value, Values, counts,
 };
 use crate::acl::{DEFAULT_USER, PasswordHash, Rule, User};
 use crate::catalog::users::Effect;
@@ -256,7 +256,7 @@ impl Outcome {
             }
             // An earlier save has been overwritten on this member, so only an operator can give that file to all members.
             UserChange::Saved(users)
-                if table.members.values().any(|it| it.node != by && table.counts(it)) =>
+                if table.members.values().any(|it| it.node != by && counts(table, it)) =>
             {
                 let file = Value::AclFile(Some(FileDigest::of(users)));
                 self.forget_outdated(&file);
@@ -313,7 +313,7 @@ fn risk(name: &str, value: &Value) -> u8 {
 
 /// Whether the cluster has several members, and relies on the built-in secret. A password would lock those members out.
 fn needs_secret(table: &Table) -> bool {
-    let members = || table.members.values().filter(|member| table.counts(member));
+    let members = || table.members.values().filter(|member| counts(table, member));
     let declarations = || members().filter_map(|member| table.catalog.shared().declaration_of(member.node));
     members().nth(1).is_some() && declarations().any(|it| !it.has_secret)
 }

@@ -62,7 +62,7 @@ impl Cluster {
     }
 
     fn request(&mut self, by: u64, change: CatalogChange) -> Option<Refusal> {
-        let (before, is_satisfied) = (self.table.clone(), self.table.satisfied_since(NodeId(by), &change));
+        let (before, is_satisfied) = (self.table.clone(), change.satisfied_in(&self.table, NodeId(by)));
         let request = CatalogRequest { number: self.table.version.0 + 1, changes: vec![change] };
         assert_eq!(self.table.apply(&[TableChange::Catalog(NodeId(by), request)]).applied, 1);
         let delta = self.table.catalog.since(before.version);
@@ -119,7 +119,7 @@ impl Cluster {
     /// The passwords that a node with the password `own` accepts. The password 0 stands for none.
     fn accepted(&self, own: u8) -> Vec<u8> {
         let given = |number: u8| (number > 0).then(|| hash(number));
-        (0..4).filter(|&number| self.table.default_user(given(own)).admits(given(number))).collect()
+        (0..4).filter(|&number| default_user(&self.table, given(own)).admits(given(number))).collect()
     }
 }
 

@@ -8,7 +8,7 @@ use crate::context::NodeView;
 use crate::node::Context;
 use ringdove_core::acl::User;
 use ringdove_core::catalog::shared::{
-    ACL_FILE, Declaration, EVICTION, FileDigest, Offer, PROTECTED_MODE, SettingsChange, Value, Values,
+    ACL_FILE, Declaration, EVICTION, FileDigest, Offer, PROTECTED_MODE, SettingsChange, Value, Values, counts,
 };
 use ringdove_core::catalog::{CatalogChange, Refusal};
 use ringdove_core::ids::{Incarnation, Level};
@@ -69,7 +69,7 @@ impl Declaring {
             Some(_) if !shared.is_adopted() => Some(now_us),
             Some(new) if new.iter().any(can_apply) => {
                 let is_lone: bool =
-                    table.members.values().filter(|it| it.weight > 0 && table.counts(it)).nth(1).is_none();
+                    table.members.values().filter(|it| it.weight > 0 && counts(table, it)).nth(1).is_none();
                 let due_us: u64 = now_us + if is_lone { LONE_DEPARTURE_US } else { DEPARTURE_US };
                 Some(self.due_us.filter(|&us| us > now_us).map_or(due_us, |us| us.min(due_us)))
             }
@@ -127,7 +127,7 @@ impl Declaring {
             offer: if shared.is_adopted() { Offer::default() } else { offer },
             users: users.filter(|users| shared.is_adopted() && !is_agreed(users)).map(<[_]>::to_vec),
         });
-        match table.satisfied_since(*me, &change) {
+        match change.satisfied_in(table, *me) {
             Ok(_) => return Some(change),
             Err(Refusal::ReadOnly(_)) => {}
             Err(refusal) => {

@@ -91,7 +91,7 @@ impl Seeding {
         }
         self.repeat_at_us = view.now.mono_us + REPEAT_US;
         let change = CatalogChange::Users(UserChange::Seed(self.users.clone()));
-        if let Err(refusal) = table.satisfied_since(view.me, &change) {
+        if let Err(refusal) = change.satisfied_in(table, view.me) {
             self.repeat_at_us += 60 * REPEAT_US;
             tracing::error!(%refusal, "the ACL file cannot be applied, so this node refuses Redis clients");
             return None;

@@ -4,7 +4,7 @@ use super::Sources;
 use crate::admin_http::{DisagreementView, RefusedJoinerView, SetupView, UpgradeStepView};
 use crate::process::Sampler;
 use crate::quic::{Mesh, RefusedJoiner};
-use ringdove_core::catalog::shared::{Disagreement, Value};
+use ringdove_core::catalog::shared::{Disagreement, Value, default_user};
 use ringdove_core::ids::NodeId;
 use ringdove_core::small_map::SmallMap;
 use ringdove_core::table::Table;
@@ -31,12 +31,12 @@ fn describe_settings(engine: EngineView<'_>, accepts_built_in_secret: bool, view
     if engine.users_state() != UsersState::Known {
         return;
     }
-    let default = table.default_user(engine.config().password);
+    let default = default_user(table, engine.config().password);
     view.is_quic_open = accepts_built_in_secret && !default.is_guarded() && !default.is_unrestricted();
     for member in table.live_members() {
         let is_guarded: bool = match shared.declaration_of(member.node) {
             _ if member.node == engine.me() => default.is_guarded(),
-            Some(declaration) => table.default_user(declaration.values.password()).is_guarded(),
+            Some(declaration) => default_user(table, declaration.values.password()).is_guarded(),
             None => continue,
         };
         let names =

@@ -98,8 +98,17 @@ impl UsersWorkload {
         }
     }
 
-    /// Checks all acknowledged changes.
+    /// Checks all acknowledged changes, and that every member may serve clients.
     pub(super) fn audit(&mut self, cluster: &mut Cluster) -> Result<(), Violation> {
+        if let Some(node) =
+            cluster.ready().into_iter().find(|&it| cluster.engine(it).users_state() != UsersState::Known)
+        {
+            return Err(violation(
+                cluster,
+                "the cluster records the settings of every member",
+                format!("{node} waits"),
+            ));
+        }
         self.acknowledged.clone().into_iter().try_for_each(|change| self.check(cluster, change))
     }
 

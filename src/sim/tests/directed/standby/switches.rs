@@ -231,8 +231,7 @@ fn a_signal_during_a_switch_leaves_one_cluster_open() {
 /// Stores settings in a new cluster of one node, as `CONFIG REWRITE` does.
 fn store(cluster: &mut Cluster, settings: &[&str]) {
     let node = cluster.live()[0];
-    let settings =
-        settings.iter().map(|name| (format!("{}{name}", Catalog::PARAMETER_PREFIX), Some("99".into())));
+    let settings = settings.iter().map(|name| (Catalog::setting_of_parameter(name), Some("99".into())));
     let request = CatalogRequest { number: 1, changes: vec![CatalogChange::Configure(settings.collect())] };
     cluster.propose(node, vec![TableChange::Catalog(node, request)]);
     cluster.run(100_000);
