@@ -8,7 +8,7 @@ use crate::lane::{BusyLane, Lane, Lanes};
 use crate::membership::MembershipCounters;
 use crate::message::{Load, Rival, Shortage};
 use crate::node::bootstrap::Reason;
-use crate::node::{Doors, UpgradeStep, other_users};
+use crate::node::{Doors, other_users};
 use crate::node::{LevelObstacle, Node, UnreplicatedData, unreplicated};
 use crate::partition::Partition;
 use crate::peers::Peers;
@@ -339,11 +339,6 @@ impl<'a> EngineView<'a> {
     /// What the built-in secret opens at this node.
     pub fn doors(&self) -> Doors<'a> {
         Doors::of(self.node)
-    }
-
-    /// The upgrade step for lack of which this node holds the level of its cluster.
-    pub fn missing_step(&self) -> Option<UpgradeStep> {
-        self.node.cx.view.missing_step.filter(|_| self.table().incarnation.0 != 0)
     }
 
     /// Whether the calls of QUIC clients and of an embedding program wait for the node's start. They only wait for a node that may

@@ -49,6 +49,11 @@ impl<'a> Doors<'a> {
             && self.is_guarded()
     }
 
+    /// The upgrade step for lack of which the node holds the level of its cluster.
+    pub fn missing_step(self) -> Option<UpgradeStep> {
+        self.cx.view.missing_step.filter(|_| self.cx.view.table.incarnation.0 != 0)
+    }
+
     /// Whether the node must not enter a cluster of several nodes at `level`.
     pub(super) fn lacks_secret_for(self, level: Level) -> bool {
         level >= Level::CLOSED_DOORS && !self.cx.view.config.has_secret && self.is_guarded()

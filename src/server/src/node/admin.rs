@@ -433,7 +433,7 @@ fn level_obstacle(engine: EngineView<'_>) -> Option<String> {
             let version = engine.peers().builds.get(node).map_or("", |build| &build.version);
             format!("{} runs {version}", table.name_of(node))
         }
-        LevelObstacle::Held(node) => match engine.missing_step() {
+        LevelObstacle::Held(node) => match engine.doors().missing_step() {
             Some(step) => format!("{} holds it, because it {step}", table.name_of(node)),
             None => format!("{} holds it (--hold-level, or a missing upgrade step)", table.name_of(node)),
         },

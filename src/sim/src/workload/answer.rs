@@ -29,7 +29,7 @@ impl Reply {
         if let Some(error) = bytes.strip_prefix(b"-") {
             let code = error.split(|&byte| byte == b' ').next().unwrap_or_default();
             return match (outcome, code) {
-                (OpOutcome::NotRun(Unavailable::TryAgain), b"TRYAGAIN")
+                (OpOutcome::NotRun(Unavailable::TryAgain), b"TRYAGAIN" | b"LOADING")
                 | (OpOutcome::NotRun(Unavailable::NoReplicas), b"NOREPLICAS")
                 | (OpOutcome::NotRun(Unavailable::NoPrimary), b"CLUSTERDOWN") => Reply::Refused,
                 (OpOutcome::Answered, b"OOM" | b"MISCONF") => Reply::Full,

@@ -56,7 +56,7 @@ pub(super) fn readiness(engine: EngineView<'_>, was_ready: &mut Incarnation) -> 
         Some(_) => {}
     }
     // A rollout stops at its first node. A missing secret needs a second rollout, which the first one has to precede.
-    let step = engine.missing_step().filter(|&step| step == UpgradeStep::Password);
+    let step = engine.doors().missing_step().filter(|&step| step == UpgradeStep::Password);
     reasons.extend(step.map(|step| format!("this node {step}. {}", step.remedy())));
     reasons.extend(engine.remedy().map(|remedy| remedy.to_string()));
     if reasons.is_empty() {

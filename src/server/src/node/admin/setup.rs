@@ -26,7 +26,7 @@ fn describe_settings(engine: EngineView<'_>, accepts_built_in_secret: bool, view
     let table: &Table = engine.table();
     let shared = table.catalog.shared();
     let step = |it: UpgradeStep| UpgradeStepView { problem: it.to_string(), remedy: it.remedy() };
-    view.missing_step = engine.missing_step().map(step);
+    view.missing_step = engine.doors().missing_step().map(step);
     view.disagreements = shared.disagreements(table).iter().map(|it| disagreement(table, it)).collect();
     if engine.users_state() != UsersState::Known {
         return;
