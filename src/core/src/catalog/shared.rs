@@ -55,8 +55,9 @@ pub struct Shared {
     agreed: Values,
     /// The different declarations, each with the members that have made it.
     declared: Vec<(Declaration, Vec<NodeId>)>,
-    /// The passwords that a command has revoked, and the ACL files that no operator has edited, since such a file last applied.
-    outdated: Vec<Value>,
+    /// The passwords that a command has revoked, and the ACL files that no operator has edited, since such a file last applied. Each
+    /// has the number of members that declared it when it became outdated.
+    outdated: Vec<(Value, u32)>,
     /// The combination of the members' offers, until the cluster adopts it.
     offered: Offer,
     is_adopted: bool,
@@ -119,7 +120,8 @@ impl Shared {
     pub(super) fn bytes(&self) -> usize {
         let declared = self.declared.iter().map(|(it, nodes)| it.values.bytes() + 10 * (nodes.len() + 1));
         let values = [&self.values, &self.agreed, &self.offered.values].map(Values::bytes);
-        OVERHEAD_BYTES + declared.chain(values).chain(self.outdated.iter().map(Value::bytes)).sum::<usize>()
+        let outdated = self.outdated.iter().map(|(value, _)| value.bytes() + 5);
+        OVERHEAD_BYTES + declared.chain(values).chain(outdated).sum::<usize>()
     }
 
     /// Every declared setting, with its different values among the members that count.
@@ -169,7 +171,19 @@ impl Shared {
     /// Whether a file with this password has changed since the last agreement, and no command has revoked the password.
     fn is_new(&self, password: PasswordHash) -> bool {
         let value = Value::Password(Some(password));
-        self.agreed.get(PASSWORD) != Some(&value) && !self.outdated.contains(&value)
+        self.agreed.get(PASSWORD) != Some(&value) && self.former_holders(&value).is_none()
+    }
+
+    /// The number of members that declared a value when it became outdated. Returns `None` if the value is not outdated.
+    fn former_holders(&self, value: &Value) -> Option<u32> {
+        self.outdated.iter().find(|(known, _)| known == value).map(|&(_, holders)| holders)
+    }
+
+    /// The number of members that count, and declare this password.
+    fn holders(&self, table: &Table, password: PasswordHash) -> u32 {
+        let declared = self.declared.iter().filter(|(it, _)| it.values.password() == Some(password));
+        let members = declared.flat_map(|(_, nodes)| nodes).filter_map(|node| table.members.get(node));
+        members.filter(|member| counts(table, member)).count() as u32
     }
 }
 

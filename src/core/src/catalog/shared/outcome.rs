@@ -104,7 +104,7 @@ impl Outcome {
                 let is_repeated: bool = self.shared.declaration_of(by) == Some(declaration);
                 self.record(table, by, declaration);
                 return match self.shared.is_adopted {
-                    true => self.agree(table, users.as_deref(), is_repeated),
+                    true => self.agree(table, &declaration.values, users.as_deref(), is_repeated),
                     false => self.adopt(table, offer),
                 };
             }
@@ -116,7 +116,7 @@ impl Outcome {
             }
         };
         if values.get(PASSWORD).is_some() {
-            self.revoke_files();
+            self.revoke_files(table);
         }
         values.iter().try_for_each(|(name, value)| self.set(name, value))
     }
@@ -180,37 +180,44 @@ impl Outcome {
             self.default.passwords.extend(own.into_iter().filter(|it| *it != password));
         }
         if is_upgrade || !takes_password {
-            self.revoke_files();
+            self.revoke_files(table);
         }
         // A file that only some members have read may come from ACL SAVE.
         let files = self.shared.declared.iter().filter_map(|it| it.0.values.get(ACL_FILE));
         let files: Vec<Value> =
             files.filter(|_| is_upgrade && agreed.get(ACL_FILE).is_none()).cloned().collect();
-        files.into_iter().for_each(|file| self.note_outdated(file));
+        files.into_iter().for_each(|file| self.note_outdated(file, 0));
         let stored = table.catalog.stored_parameters().filter(|(name, _)| *name != MEMORY_LIMIT);
         self.removed.extend(stored.map(|(name, _)| Catalog::setting_of_parameter(name)));
         (self.shared.agreed, self.shared.is_adopted) = (agreed, true);
         Ok(())
     }
 
-    /// Applies the new agreements. One on an ACL file waits for a declaration that brings the file's `users`. `is_repeated` says that
-    /// no declaration has changed, so that the members agree only because one of them has gone.
+    /// Applies the new agreements. One on an ACL file waits for a declaration that brings the file's `users`. A new declaration
+    /// completes only the agreements on the settings that it has `declared`. The others wait until a member repeats its declaration.
     fn agree(
         &mut self,
         table: &Table,
+        declared: &Values,
         users: Option<&[Arc<User>]>,
         is_repeated: bool,
     ) -> Result<(), Refusal> {
         // The order of the names lets a password replace that of an ACL file.
         for (name, value) in self.shared.new_agreements(table).unwrap_or_default().iter() {
-            let is_outdated: bool = self.shared.outdated.contains(value);
+            let former_holders: Option<u32> = self.shared.former_holders(value);
             match value {
-                Value::AclFile(Some(file)) if !is_outdated => {
+                _ if !is_repeated && declared.get(name).is_none() => continue,
+                Value::AclFile(Some(file)) if former_holders.is_none() => {
                     let Some(users) = users.filter(|users| FileDigest::of(users) == *file) else { continue };
+                    let password = declared.password().filter(|it| self.default.passwords.contains(it));
                     self.change_users(table, &UserChange::Load(users.to_vec()), self.may_file_open())?;
+                    if password.is_some() && !self.default.passwords.is_empty() {
+                        self.default.set_password(password);
+                    }
                     self.forget_outdated(value);
                 }
-                Value::Password(Some(_)) if !(is_outdated && is_repeated) => {
+                // A revoked password returns only if an operator has given it to a further member.
+                Value::Password(Some(it)) if former_holders < Some(self.shared.holders(table, *it)) => {
                     self.set(name, value)?;
                     self.forget_outdated(value);
                 }
@@ -226,7 +233,7 @@ impl Outcome {
 
     /// Forgets the outdated values of the same kind as `value`.
     fn forget_outdated(&mut self, value: &Value) {
-        self.shared.outdated.retain(|it| std::mem::discriminant(it) != std::mem::discriminant(value));
+        self.shared.outdated.retain(|it| std::mem::discriminant(&it.0) != std::mem::discriminant(value));
     }
 
     /// Records that the members have the ACL file with these users. They have read their files before, and must not agree on those later.
@@ -252,7 +259,7 @@ impl Outcome {
         let resets = |rule: &Rule| matches!(rule, Rule::Reset | Rule::ResetPasswords | Rule::NoPassword);
         match change {
             UserChange::Set(name, rules) if name == DEFAULT_USER && rules.iter().any(resets) => {
-                self.revoke_files()
+                self.revoke_files(table)
             }
             // An earlier save has been overwritten on this member, so only an operator can give that file to all members.
             UserChange::Saved(users)
@@ -260,7 +267,7 @@ impl Outcome {
             {
                 let file = Value::AclFile(Some(FileDigest::of(users)));
                 self.forget_outdated(&file);
-                self.note_outdated(file);
+                self.note_outdated(file, 0);
             }
             UserChange::Saved(users) | UserChange::Load(users) => self.agree_on_file(users),
             _ => {}
@@ -270,7 +277,8 @@ impl Outcome {
 
     /// Whether a line of an ACL file may remove the last password. A line that was there before the password was set may not.
     fn may_file_open(&self) -> bool {
-        let mut known = self.shared.agreed.get(ACL_FILE).into_iter().chain(&self.shared.outdated);
+        let mut known =
+            self.shared.agreed.get(ACL_FILE).into_iter().chain(self.shared.outdated.iter().map(|it| &it.0));
         !known.any(|it| matches!(it, Value::AclFile(Some(file)) if file.opens_default))
     }
 
@@ -287,16 +295,19 @@ impl Outcome {
     }
 
     /// Revokes the passwords of the members' files.
-    fn revoke_files(&mut self) {
+    fn revoke_files(&mut self, table: &Table) {
         let all = self.shared.declared.iter().map(|it| &it.0.values).chain([&self.shared.agreed]);
         for password in all.filter_map(Values::password).collect::<Vec<PasswordHash>>() {
-            self.note_outdated(Value::Password(Some(password)));
+            self.note_outdated(Value::Password(Some(password)), self.shared.holders(table, password));
         }
     }
 
-    fn note_outdated(&mut self, value: Value) {
-        let outdated: &mut Vec<Value> = &mut self.shared.outdated;
-        outdated.extend(Some(value).filter(|it| !outdated.contains(it)));
+    fn note_outdated(&mut self, value: Value, holders: u32) {
+        let outdated: &mut Vec<(Value, u32)> = &mut self.shared.outdated;
+        match outdated.iter_mut().find(|(known, _)| *known == value) {
+            Some((_, known)) => *known = holders.max(*known),
+            None => outdated.push((value, holders)),
+        }
         outdated.drain(..outdated.len().saturating_sub(OUTDATED_MAX));
     }
 }

@@ -158,6 +158,8 @@ fn an_agreement_waits_for_new_members_and_for_absent_directories_but_not_for_a_w
     cluster.declare(3, "timeout=5");
     assert_eq!(cluster.get("timeout"), Some("0"));
     cluster.declare(4, "");
+    assert_eq!(cluster.get("timeout"), Some("0"), "a witness completes no agreement by starting");
+    cluster.declare(1, "timeout=5");
     assert_eq!(cluster.get("timeout"), Some("5"));
 }
 
@@ -247,6 +249,27 @@ fn a_departure_brings_no_revoked_password_back() {
     cluster.join(4);
     cluster.declare(4, "requirepass=1");
     assert_eq!([0, 1, 2].map(|own| cluster.accepted(own)), [[3]; 3]);
+}
+
+#[test]
+fn a_restart_after_a_departure_brings_no_revoked_password_back() {
+    let mut cluster = Cluster::formed(3, "requirepass=1");
+    (1..=2).for_each(|member| cluster.declare(member, "requirepass=2"));
+    cluster.set("requirepass=3");
+    cluster.table.members.retain(|node, _| node.0 == 1);
+    cluster.join(4);
+    cluster.declare(4, "requirepass=2");
+    assert_eq!(cluster.accepted(2), [3]);
+}
+
+#[test]
+fn a_changed_acl_file_leaves_the_password_of_the_password_files() {
+    let mut cluster = Cluster::formed(1, "requirepass=1");
+    let users = vec![user("app", Rule::NoPassword), user(DEFAULT_USER, Rule::AddPassword(hash(2)))];
+    let mut declared = values("requirepass=1");
+    declared.insert(ACL_FILE, Value::AclFile(Some(FileDigest::of(&users))));
+    cluster.declare_all(1, declared, Values::new(), Some(users));
+    assert_eq!((cluster.accepted(1), cluster.names()), (vec![1], vec!["app"]));
 }
 
 #[test]
