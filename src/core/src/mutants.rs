@@ -64,6 +64,8 @@ pub enum Mutant {
     DropUndeliveredPops,
     /// A node does not ask for the reply to a forwarded pop that has ended in doubt.
     ForgetDoubtedPops,
+    /// A later write acknowledges the reply to a forwarded pop that has ended in doubt.
+    AcknowledgeDoubtedPops,
     /// A primary puts back the elements of a pop that its log does not have.
     PutBackUnloggedPop,
     /// A primary puts back elements that were popped before a flush.

@@ -1,8 +1,8 @@
 //! The exactly-once tags with which a node repeats the writes that it has forwarded.
 //!
 //! The node acts as a client of [`dedup`](ringdove_core::dedup). Writes that keep their order are numbered in the [`Window`] of
-//! their partition. A blocking command or a distributed transaction can stay in flight while any number of other writes
-//! pass it, so it takes one of the [`Slots`] instead, each of which counts as a client of its own.
+//! their partition. A write of a blocking command, or a distributed transaction, can stay in flight or unsettled while any number of
+//! other writes pass it, so it takes one of the [`Slots`] instead, each of which counts as a client of its own.
 //!
 //! Reads that a write may [need](super::lines) are numbered in a window of their own. When that window is full,
 //! reads get no numbers.

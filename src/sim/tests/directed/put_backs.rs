@@ -141,6 +141,25 @@ fn a_pop_whose_reply_dies_with_the_primary_is_put_back() {
 }
 
 #[test]
+fn a_pop_on_several_slots_is_put_back_although_later_writes_pass_it() {
+    catches(Mutant::AcknowledgeDoubtedPops, |seed, mutation| {
+        let mut run = Run::with_queue(seed, mutation);
+        // The write competes with the next slow tick.
+        for _ in 0..3 {
+            run.cluster.network.cut(run.primary, run.other);
+            let worker: ConnectionId = run.pop(run.other, "BLPOP q far 0");
+            run.cluster.close(worker);
+            run.cluster.network.heal();
+            run.cluster.break_link(run.primary, run.other);
+            run.cluster.run(10);
+            run.ask("INCR {q}count");
+            run.cluster.pass(2 * SECOND_US + SECOND_US / 30);
+        }
+        run.has_kept_queue()
+    });
+}
+
+#[test]
 fn a_put_back_that_is_repeated_takes_effect_once() {
     catches(Mutant::NoDedup, |seed, mutation| {
         let mut run = Run::with_queue(seed, mutation);
