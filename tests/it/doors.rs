@@ -6,6 +6,7 @@ use ringdove::{Client, ClientConfig, Error};
 use ringdove_core::ids::Level;
 use ringdove_testkit::permits::permit;
 use ringdove_testkit::process::START_DEADLINE;
+use ringdove_testkit::wait::eventually;
 use ringdove_testkit::{manual, program};
 
 const CREATION: &str = "openssl rand -hex 32";
@@ -96,7 +97,10 @@ fn several_nodes_without_a_secret_get_no_password() {
     // The same nodes do not form a cluster with the password either.
     nodes.all.iter_mut().for_each(|node| _ = node.kill());
     (0..2).for_each(|index| _ = nodes.launch(index, &format!("--require-pass-file {password}")));
-    let first = nodes.all.iter_mut().min_by_key(|node| node.quic).unwrap();
+    let (index, _) = eventually("the node that has met the other one exits", START_DEADLINE, || {
+        nodes.all.iter_mut().position(|node| !node.is_running()).ok_or("both run".to_owned())
+    });
+    let first = &mut nodes.all[index];
     assert_eq!(first.wait(START_DEADLINE).code(), Some(1));
     first.lines.wait_for("several nodes need a secret if they have a password");
 }

@@ -183,9 +183,11 @@ fn the_password_of_the_node_admits_the_default_user() {
         run(&client, "GET key").await?;
         log_in(&node, "default", "second").await?;
 
+        // While the cluster has no password, the node demands that of its own file.
         change("ACL SETUSER default nopass");
         assert!(is_denied(log_in(&node, "default", "second").await));
-        run(&Client::connect(ClientConfig::new([node.quic.to_string()])).await?, "SET key 3").await?;
+        assert!(Client::connect(ClientConfig::new([node.quic.to_string()])).await.is_err());
+        run(&log_in(&node, "default", "first").await?, "GET key").await?;
         Ok(())
     });
 }
