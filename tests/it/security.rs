@@ -262,7 +262,9 @@ fn a_password_is_replaced_while_a_node_runs() {
     fs::write(password.path(), "\u{feff}the second password\r\n").unwrap();
     node.signal(Signal::HUP);
     node.lines.wait_for("password file reloaded");
-    assert!(takes("the second password") && !takes("the first password"));
+    eventually("the cluster has agreed on the file", START_DEADLINE, || {
+        (takes("the second password") && !takes("the first password")).then_some(()).ok_or(String::new())
+    });
     assert!(connected.words("PING").unwrap().error().is_none(), "it has given the one of its time");
 
     fs::write(password.path(), "\n").unwrap();
@@ -277,7 +279,8 @@ fn a_password_is_replaced_while_a_node_runs() {
     assert!(takes("the third password") && !takes("the second password"));
     assert!(connect().words("PING").unwrap().error().is_some_and(|text| text.starts_with("NOAUTH")));
     set(&mut connected, "");
-    assert!(connect().words("PING").unwrap().error().is_none());
+    assert!(takes("the second password") && !takes("the third password"), "the node demands its file's");
+    assert!(connect().words("PING").unwrap().error().is_some_and(|text| text.starts_with("NOAUTH")));
     let shown = format!("{:?} {:?}", connected.words("CONFIG GET *").unwrap(), node.lines.all());
     for number in ["first", "second", "third"] {
         assert!(!shown.contains(&format!("the {number} password")), "{shown}");
