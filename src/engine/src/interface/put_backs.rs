@@ -9,6 +9,7 @@ use crate::node::Node;
 use crate::partition::primary::{put_back_op, settling_step};
 use crate::router::put_backs::{Errand, PutBack};
 use crate::router::routes::Routes;
+use crate::router::tags::Window;
 use crate::waiting::{Parked, StepId, WaitReason};
 use ringdove_commands::op::{OTHER_MAP, OwnedOp, ReplyBytes};
 use ringdove_core::dedup::RequestTag;
@@ -99,6 +100,10 @@ pub(super) fn answered(node: &mut Node, step: StepId, answer: &ReplyBytes) {
         return;
     }
     error.inspect(|error| log_loss(&put_back, &String::from_utf8_lossy(error)));
+    if let Errand::Settle(partition, tag) = put_back.errand {
+        let settled: Option<u64> = Window::number_in(&node.cx.view, tag);
+        router.routes.route(partition).windows.writes.unsettled.retain(|&pop| Some(pop) != settled);
+    }
     match put_back.errand {
         Errand::Settle(..) if PopReceipt::split(answer).is_some() => begin(node, answer.to_vec(), false),
         Errand::Settle(..) => {}

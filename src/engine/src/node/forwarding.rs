@@ -49,7 +49,7 @@ impl Unsent {
 enum Order {
     /// It has a place on its route.
     Routed,
-    /// It follows the earlier operations of its connection, and may then stay in flight, or in doubt, for long.
+    /// It follows the earlier operations of its connection, and may then stay in flight for long.
     Blocking,
     /// It is a distributed transaction or one of its steps, whose connection has no other operation in progress.
     Free,
@@ -57,15 +57,12 @@ enum Order {
 
 impl Order {
     #[inline]
-    fn of(view: &NodeView, op: &Op<'_>, request_id: RequestId) -> Order {
-        let acknowledges_doubts: bool = view.config.mutation.is(Mutant::AcknowledgeDoubtedPops);
+    fn of(op: &Op<'_>, request_id: RequestId) -> Order {
         match op.spec.flags.has(Flags::DISTRIBUTED) {
             // The only step with a tag settles a write, and takes the place of that write.
             true if StepId::of(request_id).is_some() && op.exactly_once.is_some() => Order::Routed,
             true => Order::Free,
             false if op.wait_us() > 0 => Order::Blocking,
-            // A pop that ends in doubt is settled later. In a window, the next write would acknowledge its reply first.
-            false if op.is_cancellable && op.spec.is_write() && !acknowledges_doubts => Order::Blocking,
             false => Order::Routed,
         }
     }
@@ -293,7 +290,7 @@ impl Node {
 
     fn send(&mut self, op: &Op<'_>, request_id: RequestId, deadline_us: u64) -> Result<(), Unsent> {
         let Node { cx, ops, clients, .. } = self;
-        let (partition, order) = (op.partition, Order::of(&cx.view, op, request_id));
+        let (partition, order) = (op.partition, Order::of(op, request_id));
         // The node's table may still name the local node as primary, although the partition has already received a
         // newer table and stepped down.
         let is_served = |held: &&Assignment| {

@@ -5,6 +5,7 @@ use super::{Contact, Context, Operations};
 use crate::context::{Notice, Refusal};
 use crate::message::{ForwardOutcome, Message};
 use crate::router::Forwarded;
+use crate::router::tags::Window;
 use crate::waiting::{Gone, Parked, ReplyTo, Ticket, WaitReason};
 use ringdove_commands::op::{EncodedOp, ReplyBytes};
 use ringdove_core::dedup::RETURNED;
@@ -205,8 +206,11 @@ impl Operations {
         if refusal.is_in_doubt()
             && matches!(reply_to, ReplyTo::Local(_))
             && !cx.view.config.mutation.is(Mutant::ForgetDoubtedPops)
+            && let Some(tag) = self.router.put_backs.note_doubt(op, &cx.view.table, cx.view.now.mono_us)
+            && let Some(number) = Window::number_in(&cx.view, tag)
+            && !cx.view.config.mutation.is(Mutant::AcknowledgeDoubtedPops)
         {
-            self.router.put_backs.note_doubt(op, &cx.view.table, cx.view.now.mono_us);
+            self.router.routes.route(op.partition()).windows.writes.unsettled.push(number);
         }
         self.refuse(cx, reply_to, op.partition(), refusal);
     }

@@ -73,13 +73,12 @@ impl PutBacks {
         self.waiting.values_mut().chain(self.sent.values_mut()).for_each(|it| it.cluster = incarnation);
     }
 
-    /// Notes that the forwarded operation of a local client has ended in doubt.
-    pub fn note_doubt(&mut self, op: EncodedOp<'_>, table: &Table, now_us: u64) {
+    /// Notes that the forwarded operation of a local client has ended in doubt. Returns its tag if it is a pop that is to be settled.
+    pub fn note_doubt(&mut self, op: EncodedOp<'_>, table: &Table, now_us: u64) -> Option<RequestTag> {
         let may_pop: bool = op.waits() && op.writes() && !op.is_distributed();
-        if let Some(tag) = op.tag().filter(|tag| may_pop && tag.is_of_node())
-            && table.level >= Level::RETURNED_POPS
-        {
-            self.add(Errand::Settle(op.partition(), tag), table, now_us);
-        }
+        let tag =
+            op.tag().filter(|tag| may_pop && tag.is_of_node() && table.level >= Level::RETURNED_POPS)?;
+        self.add(Errand::Settle(op.partition(), tag), table, now_us);
+        Some(tag)
     }
 }

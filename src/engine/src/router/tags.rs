@@ -1,8 +1,8 @@
 //! The exactly-once tags with which a node repeats the writes that it has forwarded.
 //!
 //! The node acts as a client of [`dedup`](ringdove_core::dedup). Writes that keep their order are numbered in the [`Window`] of
-//! their partition. A write of a blocking command, or a distributed transaction, can stay in flight or unsettled while any number of
-//! other writes pass it, so it takes one of the [`Slots`] instead, each of which counts as a client of its own.
+//! their partition. A blocking command or a distributed transaction can stay in flight while any number of other writes
+//! pass it, so it takes one of the [`Slots`] instead, each of which counts as a client of its own.
 //!
 //! Reads that a write may [need](super::lines) are numbered in a window of their own. When that window is full,
 //! reads get no numbers.
@@ -113,6 +113,9 @@ pub(crate) struct Window {
     /// The operations in ascending order.
     operations: VecDeque<Numbered>,
     reply_bytes: u32,
+    /// The pops that have ended in doubt, and whose replies a [put-back](super::put_backs) still needs. They hold up no other write,
+    /// so the primary forgets such a reply after [`WINDOW_MAX`] later writes.
+    pub unsettled: Vec<u64>,
 }
 
 impl Window {
@@ -144,7 +147,11 @@ impl Window {
     /// Returns the number and the tag of a new operation.
     #[inline]
     pub fn issue(&mut self, view: &NodeView) -> (u64, RequestTag) {
-        let (number, oldest): (u64, u64) = (self.next, self.next - self.span());
+        let (number, mut oldest): (u64, u64) = (self.next, self.next - self.span());
+        if !self.unsettled.is_empty() {
+            self.unsettled.retain(|&pop| number.saturating_sub(pop) < WINDOW_MAX as u64);
+            oldest = self.unsettled.iter().copied().fold(oldest, u64::min);
+        }
         self.next += 1;
         (number, tag(view, ClientId(view.me.0), number, oldest))
     }
