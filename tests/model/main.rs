@@ -1,5 +1,5 @@
-//! Checks the Promela models of recovery, distributed transactions, reads at followers, repeated commands and
-//! standbys in `tests/model` with Spin.
+//! Checks the Promela models of recovery, distributed transactions, reads at followers, reads of several keys,
+//! repeated commands and standbys in `tests/model` with Spin.
 //!
 //! Each test searches all states within some bounds and expects no violation. It then replaces single
 //! rules by broken ones, and expects a violation within the same bounds. `settings.pml` and
@@ -18,6 +18,11 @@ const SERVES_EVERY_WRITE: &str = "serves_every_write";
 const KEEPS_LOST_WRITE: &str = "keeps_lost_write";
 const CONTINUES_WITH_ALL: &str = "continues_with_all";
 const CONTINUES_WITH_MAJORITY: &str = "continues_with_majority";
+
+// The model of reads of several keys, and its properties.
+const SPLIT_READS: &str = "split_reads.pml";
+const IS_ATOMIC: &str = "is_atomic";
+const IS_FRESH: &str = "is_fresh";
 
 /// The programs that turn the model into a verifier.
 struct Toolchain {
@@ -94,20 +99,25 @@ fn run(command: &mut Command, directory: &Path) -> String {
     printed
 }
 
+/// Like [`check_model`], for the model of recovery.
+fn check(bounds: &str, broken_rules: &[(&str, &str)]) {
+    check_model(MODEL, bounds, broken_rules);
+}
+
 /// Checks that the design has all properties within `bounds`, and that each broken rule violates the
 /// property that is listed with it.
-fn check(bounds: &str, broken_rules: &[(&str, &str)]) {
+fn check_model(model: &str, bounds: &str, broken_rules: &[(&str, &str)]) {
     let Some(toolchain) = Toolchain::find() else { return };
     // A search occupies a core and up to 1 GB of memory.
     let _permit = busy_permits();
 
-    let search = toolchain.search(MODEL, bounds, "-O1");
+    let search = toolchain.search(model, bounds, "-O1");
     assert!(search.is_complete_and_clean(), "{bounds}:\n{}\n{}", search.report, search.trace);
     println!("{bounds}: {} states", search.states());
 
     for (rule, property) in broken_rules {
         // These searches end early, so an optimized verifier would not repay its compilation.
-        let Search { report, trace } = toolchain.search(MODEL, &format!("{bounds} BROKEN={rule}"), "-O0");
+        let Search { report, trace } = toolchain.search(model, &format!("{bounds} BROKEN={rule}"), "-O0");
         let is_caught = report.contains(&format!("assertion violated {property} "));
         assert!(is_caught, "{rule} should violate {property} with {bounds}:\n{report}\n{trace}");
         println!("{rule} violates {property}:\n{trace}");
@@ -303,6 +313,53 @@ fn check_numbered(model: &str, properties: &[&str]) {
         let is_caught = report.contains(&format!("assertion violated {property} "));
         assert!(is_caught, "rule {rule} should violate {property}:\n{report}");
     }
+}
+
+#[test]
+fn a_split_read_never_shows_half_a_distributed_transaction() {
+    check_model(
+        SPLIT_READS,
+        "FAULTS=0",
+        &[
+            ("FOLLOWER_NEVER_STAMPS", IS_ATOMIC),
+            ("FOLLOWER_IGNORES_LOCKS", IS_FRESH),
+            ("DROP_FORGETS", IS_ATOMIC),
+            ("CACHED_STAMP", IS_ATOMIC),
+            ("CACHED_ARRIVAL", IS_ATOMIC),
+            ("ACCEPT_TIE", IS_ATOMIC),
+            ("COMPARE_CLOCKS", IS_ATOMIC),
+            ("NO_HORIZON", IS_ATOMIC),
+            ("REPEAT_ONE_PART", IS_ATOMIC),
+        ],
+    );
+}
+
+#[test]
+fn a_split_read_never_shows_half_a_transaction_within_one_partition() {
+    check_model(SPLIT_READS, "LOCAL=1", &[("PART_PER_KEY", IS_ATOMIC)]);
+}
+
+#[test]
+fn a_split_read_stays_atomic_across_failovers_and_snapshots() {
+    check_model(
+        SPLIT_READS,
+        "FAULTS=1",
+        &[("FOLLOWER_BEGINS_BARE", IS_ATOMIC), ("STAMP_BY_ROLE", IS_ATOMIC)],
+    );
+    check_model(SPLIT_READS, "FAULTS=2 TICKS=1", &[("PRIMARY_BEGINS_BARE", IS_ATOMIC)]);
+}
+
+#[test]
+fn a_split_read_never_shows_half_an_mset_on_a_single_node() {
+    check_model(
+        SPLIT_READS,
+        "SINGLE=1 FAULTS=1",
+        &[
+            ("TIME_BEFORE_LANE", IS_ATOMIC),
+            ("ONE_STEP_REPLICATED", IS_ATOMIC),
+            ("DROP_LOWERS_FLOOR", IS_ATOMIC),
+        ],
+    );
 }
 
 #[test]
