@@ -51,20 +51,22 @@ fn work(mut workers: Vec<Resp>) -> usize {
 #[test]
 fn redis_py_with_a_timeout_loses_no_job_in_a_failover() {
     const WORKERS: &str = "
-import sys, redis, redis.backoff, redis.retry, concurrent.futures
+import os, sys, redis, redis.backoff, redis.retry, concurrent.futures
 def work(queue):
     once = redis.retry.Retry(redis.backoff.NoBackoff(), 0)
     client = redis.Redis(port=int(sys.argv[1]), host='127.0.0.1', socket_timeout=0.5, retry=once)
     try: return client.brpop(['idle', queue], 0.2) is not None
     except redis.TimeoutError: return False
-with concurrent.futures.ThreadPoolExecutor(len(sys.argv)) as pool: print(sum(pool.map(work, sys.argv[2:])))";
+# On a busy machine, the start of Python can outlast a failover.
+os.kill(int(sys.argv[2]), 9)
+with concurrent.futures.ThreadPoolExecutor(len(sys.argv)) as pool: print(sum(pool.map(work, sys.argv[3:])))";
     let Some(python) = tools::python_with("redis.retry") else { return };
-    let mut cluster = Cluster::with_flags(3, &["--threads", "2", "--failure-timeout", "5s"]);
+    let cluster = Cluster::with_flags(3, &["--threads", "2", "--failure-timeout", "5s"]);
+    cluster.steady_table_version();
     fill(&mut cluster.connect(0));
-    cluster.nodes[2].kill();
-    let port: String = cluster.nodes[0].resp.port().to_string();
+    let (port, pid) = (cluster.nodes[0].resp.port().to_string(), cluster.nodes[2].pid().to_string());
     let output =
-        Command::new(python).args(["-c", WORKERS, &port]).args(queues()).output().expect("python runs");
+        Command::new(python).args(["-c", WORKERS, &port, &pid]).args(queues()).output().expect("python runs");
     assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
     let delivered: usize = String::from_utf8_lossy(&output.stdout).trim().parse().expect("a number");
     await_the_rest(&mut cluster.connect(0), delivered);
