@@ -5,6 +5,7 @@
 
 use crate::command::{self, CommandSpec, Flags};
 use crate::trailer::{Origin, Trailer};
+use ringdove_core::commit_age::ReadStart;
 use ringdove_core::database::DatabaseMaps;
 use ringdove_core::dedup::RequestTag;
 use ringdove_core::ids::{ChainId, ClientId, Epoch, MapId, PartitionId};
@@ -54,6 +55,8 @@ pub struct Op<'a> {
     /// When the client connected. A follower only answers if it has all writes that were executed before then, because the
     /// client may have lost an earlier connection in the middle of a write.
     pub connected_us: u64,
+    /// Set for a part of a read of several partitions, whose reply may begin with a [`CommitAge`](ringdove_core::commit_age::CommitAge).
+    pub split_read: Option<ReadStart>,
     /// The [`KeyRef::hash`] of the command's first key, if the hash is already known.
     pub key_hash: Option<u64>,
     /// The command's name and arguments.
@@ -138,6 +141,7 @@ impl<'a> Op<'a> {
             is_unordered: false,
             is_tentative: false,
             connected_us: 0,
+            split_read: None,
             key_hash,
             args,
             large,
@@ -349,7 +353,8 @@ impl Submitted {
 
 /// An operation that is encoded for queueing or forwarding. All numbers are little-endian.
 ///
-/// `partition u16, map u16, flags u8, [client u64, request u64, below u64, age_ms u32], argc u32, (len u32, bytes)…`, and a [`Trailer`]
+/// `partition u16, map u16, flags u8, [client u64, request u64, below u64, age_ms u32], argc u32, (len u32, bytes)…`, and a [`Trailer`].
+/// The highest bit of `argc` marks the part of a [split read](Op::split_read).
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct OwnedOp {
     encoded: Vec<u8>,
@@ -366,6 +371,8 @@ const FLAG_WAITS: u8 = 32;
 const FLAG_REPEATABLE: u8 = 64;
 /// Reads do not count as uses.
 const FLAG_NO_TOUCH: u8 = 128;
+/// The flag in the number of arguments.
+const SPLIT_READ: u32 = 1 << 31;
 const HEAD: usize = 5;
 const FLAGS_AT: usize = 4;
 /// Bytes of an exactly-once tag.
@@ -382,6 +389,7 @@ pub struct OpenedOp<'a> {
     no_touch: bool,
     is_cancellable: bool,
     is_tentative: bool,
+    is_split_read: bool,
     args: Args<'a>,
     /// See [`Op::trailer`].
     pub trailer: Trailer<'a>,
@@ -408,6 +416,7 @@ impl OpenedOp<'_> {
             no_touch: self.no_touch,
             is_cancellable: self.is_cancellable,
             is_tentative: self.is_tentative,
+            split_read: self.is_split_read.then_some(ReadStart::UNKNOWN),
             ..Op::new(self.spec, self.partition, self.map, self.proto, &self.args)
         }
     }
@@ -446,7 +455,9 @@ impl OwnedOp {
             tag[24..].copy_from_slice(&id.age_ms.to_le_bytes());
             encoded.extend_from_slice(&tag);
         }
-        encoded.extend_from_slice(&(op.args.len() as u32).to_le_bytes());
+        encoded.extend_from_slice(
+            &(op.args.len() as u32 | op.split_read.map_or(0, |_| SPLIT_READ)).to_le_bytes(),
+        );
         for arg in op.args {
             encoded.extend_from_slice(&(arg.len() as u32).to_le_bytes());
             encoded.extend_from_slice(arg);
@@ -615,7 +626,8 @@ impl<'a> EncodedOp<'a> {
         let map = places.named(MapId(rest.u16()?));
         let flags = rest.u8()?;
         let exactly_once = if flags & FLAG_EXACTLY_ONCE != 0 { Some(rest.tag()?) } else { None };
-        let count = rest.u32()? as usize;
+        let (count, is_split_read) =
+            rest.u32().map(|it| ((it & !SPLIT_READ) as usize, it & SPLIT_READ != 0))?;
         // Each argument takes at least four bytes. This check keeps a wrong count from reserving more memory than was
         // sent.
         if count == 0 || count > rest.0.len() / 4 {
@@ -634,6 +646,7 @@ impl<'a> EncodedOp<'a> {
         Some(OpenedOp {
             spec,
             is_tentative: self.is_tentative(),
+            is_split_read,
             partition,
             map,
             proto,

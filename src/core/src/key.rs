@@ -27,3 +27,9 @@ impl<'a> KeyRef<'a> {
         (self.hash >> 32) as u32
     }
 }
+
+/// The hash that the keys of one name have in all maps.
+#[inline]
+pub fn name_hash(key: &[u8]) -> u64 {
+    KeyRef::new(MapId(0), key).hash
+}

@@ -28,8 +28,8 @@ const GROUP_BYTES_MAX: usize = 64;
 /// The groups for which `default` always stands. `docs/key-groups.md` names the library of each.
 const JOB_QUEUES: [&str; 9] =
     ["*queues:", "bq:*:", "bull:", "docket:", "dramatiq", "resque:", "rq:", "rsmq:", "saq:"];
-/// The group that `default` also stands for since version 0.5.0, if the list has room for it.
-const CELERY: &str = "unacked";
+/// The groups that `default` also stands for since versions 0.5.0 and 0.6.0, as far as the list has room for them.
+const LATER_DEFAULTS: [&str; 2] = ["unacked", "prefect"];
 
 /// One bit for each group of a list.
 type GroupSet = u32;
@@ -38,7 +38,7 @@ type GroupSet = u32;
 ///
 /// The text form separates the groups by commas, semicolons or spaces. In it, `default` stands for [`KeyGroups::job_queues`], and
 /// `none` for no group, in upper or lower case. The form `exact{a,b}` takes each item literally.
-/// `default` leaves the group `unacked` out if the list would otherwise have more than 32 groups.
+/// `default` leaves the groups `prefect` and `unacked` out if the list would otherwise have more than 32 groups.
 #[derive(Clone, Default)]
 pub struct KeyGroups(Option<Arc<List>>);
 
@@ -51,13 +51,15 @@ struct List {
     /// The further groups that may match a text with two given bytes before its first colon.
     by_colon: [GroupSet; 256],
     /// Whether only `default` has put [`CELERY`] into the list. Comparisons and encodings ignore this.
-    implies_celery: bool,
+    implied: Vec<&'static str>,
 }
 
-/// Whether a node's `setting` asks for the groups that its `cluster` has, given that `default` stood for fewer groups in version 0.4.0.
+/// Whether a node's `setting` asks for the groups that its `cluster` has, given that `default` stood for fewer groups in earlier versions.
 pub fn asks_for(setting: &KeyGroups, cluster: &KeyGroups) -> bool {
     let earlier = |list: &Arc<List>| {
-        list.implies_celery && list.groups.iter().filter(|group| *group != CELERY).eq(cluster.as_slice())
+        let is_needed =
+            |it: &&String| !list.implied.contains(&it.as_str()) || cluster.as_slice().contains(it);
+        list.groups.iter().filter(is_needed).eq(cluster.as_slice())
     };
     setting == cluster || setting.0.as_ref().is_some_and(earlier)
 }
@@ -135,7 +137,7 @@ impl List {
                 (None, None) => by_start.iter_mut().for_each(|set| *set |= bit),
             }
         }
-        List { groups, by_start, by_colon, implies_celery: false }
+        List { groups, by_start, by_colon, implied: Vec::new() }
     }
 
     #[inline(always)]
@@ -165,17 +167,21 @@ impl KeyGroups {
 
     /// The list that a new cluster gets unless a setting replaces it. It covers the common job queues.
     pub fn job_queues() -> KeyGroups {
-        KeyGroups(Some(Arc::new(List::new(JOB_QUEUES.map(String::from).into())))).with_celery()
+        KeyGroups(Some(Arc::new(List::new(JOB_QUEUES.map(String::from).into())))).with_later_defaults()
     }
 
-    /// Adds [`CELERY`] for the word `default`, unless the list has that group or is full.
-    fn with_celery(self) -> KeyGroups {
-        let mut groups: Vec<String> = self.as_slice().to_vec();
-        match groups.binary_search_by(|group| group.as_str().cmp(CELERY)) {
-            Err(at) if groups.len() < COUNT_MAX => groups.insert(at, CELERY.to_owned()),
-            _ => return self,
+    /// Adds the [`LATER_DEFAULTS`] for the word `default`, unless the list has them or is full.
+    fn with_later_defaults(self) -> KeyGroups {
+        let (mut groups, mut implied): (Vec<String>, Vec<&str>) = (self.as_slice().to_vec(), Vec::new());
+        for later in LATER_DEFAULTS {
+            if let Err(at) = groups.binary_search_by(|group| group.as_str().cmp(later))
+                && groups.len() < COUNT_MAX
+            {
+                groups.insert(at, later.to_owned());
+                implied.push(later);
+            }
         }
-        KeyGroups(Some(Arc::new(List { implies_celery: true, ..List::new(groups) })))
+        KeyGroups(Some(Arc::new(List { implied, ..List::new(groups) })))
     }
 
     /// The groups, in sorted order.

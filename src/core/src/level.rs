@@ -33,6 +33,12 @@ impl Level {
     pub const RETURNED_POPS: Level = Level(8);
     /// From this level on, a node may join with a data directory that no setting has named.
     pub const DEFAULT_DIRECTORIES: Level = Level(8);
+    /// From this level on, a command on several slots reads or writes all its keys at one moment.
+    pub const ATOMIC_COMMANDS: Level = Level(8);
+    /// From this level on, `WATCH` notices that a missing key was created and deleted again.
+    pub const WATCHED_ABSENCES: Level = Level(8);
+    /// From this level on, a script may list the keys of all slots in order to delete them.
+    pub const SCRIPT_RESETS: Level = Level(8);
 
     /// The next level.
     pub fn next(self) -> Level {

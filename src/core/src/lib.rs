@@ -21,10 +21,12 @@
 #![forbid(unsafe_code)]
 #![deny(missing_docs)]
 
+pub mod absences;
 pub mod acl;
 pub mod catalog;
 pub mod client_wire;
 pub mod clients;
+pub mod commit_age;
 mod counters;
 pub mod database;
 pub mod dedup;
@@ -53,6 +55,7 @@ pub mod pop_receipt;
 pub mod pubsub;
 pub mod quorum;
 pub mod random;
+pub mod recent;
 pub mod resize;
 pub mod resp;
 pub mod role;

@@ -14,5 +14,21 @@ pub const OPERATION_BYTES_MAX: usize = Class::Hot.frame_bytes_max() - BATCH_BYTE
 /// The largest entry, plus the records before it in its group, must fit into a frame too.
 const _: () = assert!((KEY_BYTES_MAX + VALUE_BYTES_MAX) as usize + (2 << 20) <= OPERATION_BYTES_MAX);
 
+/// The limit on the commands of a distributed transaction, in bytes.
+pub const TRANSACTION_BYTES_MAX: usize = 16 << 20;
+/// The most keys of an atomic `MSET` or `DEL` on several slots. The locks of a larger write would hold other clients up for too long.
+pub const WRITTEN_KEYS_MAX: usize = 10_000;
+
+/// An upper bound on the size of the records of an `MSET` or a `DEL` with these arguments.
+pub fn written_bytes(args: &[&[u8]]) -> usize {
+    const RECORD_OVERHEAD_BYTES: usize = 32;
+    args.iter().map(|arg| arg.len() + RECORD_OVERHEAD_BYTES).sum()
+}
+
+/// Whether a write of this many keys, with these arguments, is small enough to be atomic on several slots.
+pub fn fits_one_write(keys: usize, args: &[&[u8]]) -> bool {
+    keys <= WRITTEN_KEYS_MAX && written_bytes(args) <= TRANSACTION_BYTES_MAX
+}
+
 /// The upper bound of every counter and clock. A message with a higher number is invalid.
 pub const NUMBER_MAX: u64 = 1 << 62;

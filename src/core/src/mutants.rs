@@ -360,11 +360,33 @@ pub enum Mutant {
     GrantIgnoresParked,
     /// A restarting node refuses commands although its cluster is about to admit it.
     RefuseEarlyCommands,
+    /// A read of several partitions is accepted whatever its parts report about recent commits.
+    IgnoreCommitAge,
+    /// A follower does not stamp the keys of a commit.
+    FollowerOmitsStamps,
+    /// A replica that begins to serve reads is not stamped, although it does not know when its keys were last committed.
+    ServeWithoutStamp,
+    /// A command begins although an earlier command of its connection may still use one of its keys in another way.
+    OvertakeClaim,
+    /// A write on several slots begins although an earlier command of its connection on one of its keys has not replied.
+    OvertakeRoutedCommand,
+    /// A write on several slots that has waited for long passes an earlier one of its connection.
+    CombineOutOfOrder,
+    /// The parts of a write in one step go into separate frames of the journal.
+    JournalPartsApart,
+    /// A write of a missing key does not end its watched absence.
+    KeepAbsence,
+    /// A script that has listed the keys of all slots may write anything.
+    CommitAnyReset,
 }
 
 impl Mutant {
     /// The mutants that the random simulations of the long run must detect from the replies that clients receive.
-    pub const ALL: [Mutant; 60] = [
+    pub const ALL: [Mutant; 64] = [
+        Mutant::IgnoreCommitAge,
+        Mutant::OvertakeClaim,
+        Mutant::KeepAbsence,
+        Mutant::CommitAnyReset,
         Mutant::SkipBusyKeys,
         Mutant::IgnoreDeadlines,
         Mutant::RepeatOvertaken,

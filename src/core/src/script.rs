@@ -140,6 +140,11 @@ pub trait Stopwatch: Send + Sync {
     /// The microseconds since an arbitrary fixed moment.
     fn now_us(&self) -> u64;
 
+    /// Reads the boot-time clock afresh, during an input that began at `input_us`. No time passes during a simulated input.
+    fn fresh_us(&self, input_us: u64) -> u64 {
+        input_us
+    }
+
     /// Whether equal runs must read the stopwatch equally often.
     fn is_simulated(&self) -> bool {
         false

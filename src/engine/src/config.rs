@@ -27,6 +27,8 @@ pub struct EngineConfig {
     pub limits: Limits,
     /// The most entries in a block of a stream, which approximate trimming removes as a whole; 0 means no limit.
     pub stream_block_len_max: u32,
+    /// Whether `MSET`, `DEL` and `UNLINK` on several slots write each key on its own, instead of all keys atomically.
+    pub splits_writes: bool,
     /// The classes of keyspace notifications of a cluster that this node forms.
     pub first_notifications: Classes,
     /// Maximum memory for entries in bytes, including the replicas that this node is not the primary of; 0 is no limit.
@@ -158,6 +160,7 @@ impl Default for EngineConfig {
             peers: PeerConfig::default(),
             limits: Limits::default(),
             stream_block_len_max: ringdove_store::STREAM_BLOCK_LEN_DEFAULT,
+            splits_writes: false,
             first_notifications: Classes::NONE,
             bytes_max: 0,
             machine_bytes: None,

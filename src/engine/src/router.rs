@@ -7,11 +7,14 @@
 //!
 //! If a link is lost, the unanswered reads and exactly-once writes that were sent over it are repeated. `tags.rs` makes every
 //! forwarded write an exactly-once write, `lines.rs` and `chain.rs` keep repeated reads from seeing later writes, and `departures.rs` drops the
-//! operations of clients that have gone. `put_backs.rs` returns what was popped for such clients.
+//! operations of clients that have gone. `put_backs.rs` returns what was popped for such clients. `combiner.rs` and `held_parts.rs` track the
+//! writes on several slots.
 
 mod blocking;
 pub(crate) mod chain;
+pub(crate) mod combiner;
 pub(crate) mod departures;
+pub(crate) mod held_parts;
 pub(crate) mod lines;
 pub(crate) mod put_backs;
 mod received;
@@ -110,6 +113,9 @@ pub struct Router {
     pub(crate) received: ReceivedReplies,
     pub(crate) departures: Departures,
     pub(crate) put_backs: PutBacks,
+    pub(crate) combiner: combiner::Combiner,
+    pub(crate) held_parts: held_parts::HeldParts,
+    writes: u64,
     /// For each partition with relayed operations in flight: the relaying member, and the number of operations.
     relayed: BTreeMap<PartitionId, (NodeId, usize)>,
     next_id: u64,
@@ -121,6 +127,12 @@ pub struct Router {
 }
 
 impl Router {
+    /// Returns an id for a write on several slots.
+    pub(crate) fn next_write_id(&mut self) -> crate::waiting::WriteId {
+        self.writes += 1;
+        crate::waiting::WriteId::new(self.writes)
+    }
+
     /// How many operations are in flight or deferred.
     pub fn pending(&self) -> usize {
         self.forwarded.len() + self.blocking.len() + self.routes.deferred_count()
@@ -143,8 +155,9 @@ impl Router {
         let waiting = waiting.queues().flat_map(Queue::iter).map(|parked| parked.reply_to);
         let in_flight = self.forwarded.values().map(|forwarded| forwarded.reply_to);
         let deferred = self.routes.deferred().map(|parked| parked.reply_to);
-        for sink in self.departures.finished(&mut in_flight.chain(deferred).chain(waiting).chain(coordinated))
-        {
+        let combined = self.combiner.waiting().chain(self.combiner.running().map(|(_, client)| client));
+        let others = coordinated.chain(combined.map(ReplyTo::Local));
+        for sink in self.departures.finished(&mut in_flight.chain(deferred).chain(waiting).chain(others)) {
             if !self.blocking.has_any_of(sink) {
                 self.departures.forget(sink);
             }

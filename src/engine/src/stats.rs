@@ -77,6 +77,10 @@ ringdove_core::counters! {
         transaction_conflicts,
         /// Times that an operation found its keys locked by a distributed transaction.
         lock_waits,
+        /// Times that a read of several slots was repeated or took locks, because a transaction had just changed its keys.
+        reads_repeated,
+        /// Writes on several slots that were too large to be atomic.
+        large_writes_split,
         /// Runs of scripts on several slots that needed 64 KiB or more from other partitions.
         copying_scripts,
         /// Scripts that ran here, and were undone with a `CROSSSLOT` error or caught one.

@@ -37,7 +37,7 @@ pub use footprint::TransactionId;
 pub(crate) use footprint::{Footprint, Rank};
 pub(crate) use queue::Queue;
 pub use reason::WaitReason;
-pub(crate) use reply_to::{ByReceiver, Gone};
+pub(crate) use reply_to::{ByReceiver, Gone, WriteId, is_for_engine};
 pub use reply_to::{ReplyTo, StepId};
 pub(crate) use swapped::Swapped;
 pub(crate) use turns::Turn;
@@ -316,6 +316,11 @@ impl Waiting {
     /// Adds steps that are to be sent.
     pub fn add_steps(&mut self, steps: &mut VecDeque<Parked>) {
         self.steps.append(steps);
+    }
+
+    /// Queues an operation that the node sends itself.
+    pub fn add_step(&mut self, step: Parked) {
+        self.steps.push_back(step);
     }
 
     /// Whether steps are to be sent.

@@ -90,6 +90,10 @@ impl Stopwatch for Clock {
         static IS_STOPPED: LazyLock<bool> = LazyLock::new(|| test_hooks::value(STOPPED_STOPWATCH).is_some());
         if test_hooks::ENABLED && *IS_STOPPED { 0 } else { boot_us() }
     }
+
+    fn fresh_us(&self, _: u64) -> u64 {
+        boot_us()
+    }
 }
 
 fn wall_us() -> u64 {

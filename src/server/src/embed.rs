@@ -373,6 +373,8 @@ impl MapOpener for LocalCaller {
 }
 
 impl Caller for LocalCaller {
+    const IS_EMBEDDED: bool = true;
+
     async fn call(&self, map: MapId, args: &[&[u8]]) -> Result<Reply, Error> {
         self.answer(map, args).await?.into_reply()
     }

@@ -63,13 +63,25 @@ impl Earlier<&Awaited> {
 
     #[inline(always)]
     fn follow(self, op: &mut Op<'_>) {
-        let Earlier { awaited: Awaited { by_partition, any }, next, count } = self;
-        op.follows = by_partition.as_deref().and_then(|latest| {
-            let (number, part): (u16, u16) = latest[op.partition.index() % CLASSES];
-            let age: u16 = (next as u16).wrapping_sub(number);
-            (usize::from(age) <= count).then(|| op_id(next.wrapping_sub(age.into()), part.into()).0)
-        });
-        op.may_use_replica = any.is_none_or(|number| next - number > count as u64);
+        (op.follows, op.may_use_replica) = (self.latest_at(op.partition), !self.may_concern_all());
+    }
+
+    /// The latest of the operations that may be on the route of a partition.
+    #[inline(always)]
+    fn latest_at(self, partition: PartitionId) -> Option<u64> {
+        let (number, part): (u16, u16) = self.awaited.by_partition.as_deref()?[partition.index() % CLASSES];
+        let age: u16 = (self.next as u16).wrapping_sub(number);
+        (usize::from(age) <= self.count).then(|| op_id(self.next.wrapping_sub(age.into()), part.into()).0)
+    }
+
+    #[inline(always)]
+    fn may_concern_all(self) -> bool {
+        self.awaited.any.is_some_and(|number| self.next - number <= self.count as u64)
+    }
+
+    /// Whether one of the commands may be on the route of a partition.
+    pub(crate) fn may_concern(self, partition: PartitionId) -> bool {
+        self.may_concern_all() || self.latest_at(partition).is_some()
     }
 
     pub(crate) fn into_owned(self) -> Earlier<Awaited> {

@@ -74,6 +74,10 @@ pub enum ClientRequest<'a> {
     /// Puts back the elements in this reply to a blocking pop, which the client will never read. The reply ends with its
     /// [receipt](ringdove_core::pop_receipt).
     PutBack(Vec<u8>),
+    /// Counts a read of several slots that needs another attempt.
+    CountRepeatedRead,
+    /// Counts a write on several slots that is too large to be atomic.
+    CountLargeWrite,
     /// Turns CLIENT TRACKING off.
     StopTracking,
     /// Turns CLIENT NO-TOUCH on or off for all operations that the connection submits from now on.
@@ -123,6 +127,16 @@ pub trait Backend {
     /// result is [`Submitted::Pending`], exactly one encoded reply has been appended to `out`. A large value (256 KiB
     /// or more) of that reply may be in `op.large` instead.
     fn submit(&mut self, op_id: OpId, op: Op<'_>, out: &mut Vec<u8>) -> Submitted;
+    /// Whether a write such as MSET is split by key, even if the cluster could run it atomically.
+    fn splits_writes(&self) -> bool {
+        true
+    }
+    /// Like [`Backend::submit`], for such a write on several slots. One connection's writes on a common key keep their order among
+    /// themselves, but not with other operations.
+    fn write_atomically(&mut self, _op_id: OpId, op: Op<'_>, out: &mut Vec<u8>) -> Submitted {
+        ReplyWriter::new(out, op.proto).error("ERR this node splits writes");
+        Submitted::Done
+    }
     /// Sends a message to all subscribers in the cluster. The reply is the number of subscribers, and arrives as for
     /// [`Backend::submit`]. Each subscriber gets the messages of one connection in the order in which they were
     /// published.
@@ -199,6 +213,10 @@ pub trait Backend {
     fn cancel(&mut self, _first: OpId, _count: u64) {}
     /// The time on the node's boot-time clock.
     fn mono_us(&self) -> u64;
+    /// Reads that clock afresh. [`Backend::mono_us`] may stand still during a turn.
+    fn fresh_us(&self) -> u64 {
+        self.mono_us()
+    }
     /// Until when, on that clock, a failure may have held up the commands of this scope.
     fn hindered_until_us(&mut self, _scope: Scope) -> u64 {
         0

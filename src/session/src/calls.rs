@@ -11,8 +11,10 @@ mod distributed;
 mod fan_out;
 mod observer;
 mod pop;
+mod reset;
 mod scatter;
 mod scripts;
+mod split_read;
 mod stream_read;
 mod tags;
 #[cfg(test)]
@@ -23,10 +25,12 @@ pub use accounts::CallAccounts;
 pub use any_order::{Call, Calls};
 pub(crate) use distributed::{Distributed, take_written};
 pub(crate) use fan_out::FanOut;
+pub(crate) use reset::Reset;
 pub(crate) use scripts::{Followed, ScriptRequest, ScriptSender};
+pub(crate) use split_read::is_split_read;
 pub use user::{CallUser, LoginError};
 
-use super::backend::Backend;
+use super::backend::{Backend, ClientRequest};
 use super::host::OpId;
 use crate::awaited::{Awaited, Earlier};
 use ringdove_commands::command::distributed::FlushMark;
@@ -38,7 +42,8 @@ use ringdove_commands::op::{LargeArgs, NO_CLUSTER};
 use ringdove_core::database::Spread;
 use ringdove_core::flow::{FEW_VALUES_MAX, Work};
 use ringdove_core::forget::Forgetting;
-use ringdove_core::ids::{Incarnation, MapId, NodeId, PartitionId, Slot};
+use ringdove_core::ids::{Incarnation, Level, MapId, NodeId, PartitionId, Slot};
+use ringdove_core::limits::fits_one_write;
 use ringdove_core::loss::{AcceptLossError, Loss};
 use ringdove_core::outcome::{OpOutcome, Unavailable};
 use ringdove_core::pubsub::{Kind, Publication};
@@ -65,6 +70,57 @@ pub(crate) struct Command<'a> {
     pub connected_us: u64,
     /// See [`Op::is_tentative`](ringdove_commands::op::Op::is_tentative).
     pub is_tentative: bool,
+    /// Whether an earlier read of one of the command's keys may still be repeated. A read of several slots then keeps its result until
+    /// [`FanOut::start`] is called again.
+    pub is_behind_read: bool,
+}
+
+impl<'a> Command<'a> {
+    /// A command without large values that only primaries answer, and that is never withdrawn.
+    pub fn new(spec: &'static CommandSpec, map: MapId, proto: Proto, args: &'a [&'a [u8]]) -> Command<'a> {
+        Command {
+            spec,
+            map,
+            proto,
+            large: None,
+            args,
+            earlier: None,
+            connected_us: 0,
+            is_tentative: false,
+            is_behind_read: false,
+        }
+    }
+}
+
+/// Whether the writes on several slots are atomic.
+fn has_atomic_writes(backend: &impl Backend) -> bool {
+    backend.level() >= Level::ATOMIC_COMMANDS && !backend.splits_writes()
+}
+
+/// Returns `Some` for a write such as MSET on several slots that ought to be atomic, with whether it is small enough for that.
+#[inline]
+pub(crate) fn is_spanning_write(
+    spec: &CommandSpec,
+    args: &[&[u8]],
+    map: MapId,
+    backend: &impl Backend,
+) -> Option<bool> {
+    let is_spanning: bool = spec.is_write()
+        && matches!(spec.route, Route::PerKey(_))
+        && has_many_slots(spec, args, backend.spread_of(map)) == Ok(true)
+        && backend.partition_table().incarnation != Incarnation(0)
+        && has_atomic_writes(backend);
+    is_spanning.then(|| fits_one_write((args.len() - 1) / usize::from(spec.keys.step), args))
+}
+
+/// Whether the caller has to pass a command to [`Backend::write_atomically`] instead of [`begin`].
+#[inline]
+pub(crate) fn writes_atomically(command: &Command<'_>, backend: &mut impl Backend) -> bool {
+    let fits: Option<bool> = is_spanning_write(command.spec, command.args, command.map, backend);
+    if fits == Some(false) {
+        backend.request(ClientRequest::CountLargeWrite);
+    }
+    fits == Some(true)
 }
 
 /// The state of a command after [`begin`].
@@ -97,12 +153,13 @@ pub(crate) fn begin(
 ) -> Result<Dispatch, CommandError> {
     let Command { spec, map, args, .. } = *command;
     spec.check_level(backend.level()).or_else(|error| in_cluster(backend).and(Err(error)))?;
-    let spread = backend.spread_of(map);
     if let Route::PerKey(gathering) = spec.route
-        && has_many_slots(spec, args, spread)?
+        && has_many_slots(spec, args, backend.spread_of(map))?
         && Scatter::fits_one_turn(spec, args)
+        && !command.is_behind_read
+        && let Some(dispatch) = Scatter::per_key(gathering, command, first, backend, out)
     {
-        return Ok(Scatter::per_key(gathering, command, first, backend, out));
+        return Ok(dispatch);
     }
     if matches!(spec.route, Route::Streams)
         && let Some(read) = StreamRead::plan(command, first, backend)?
@@ -112,6 +169,7 @@ pub(crate) fn begin(
     if matches!(spec.route, Route::PerPartition(Gathering::AllOk)) && args.len() > 2 {
         return Err(CommandError::Syntax);
     }
+    let spread = backend.spread_of(map);
     let flushes_several: bool = matches!(spec.route, Route::PerPartition(Gathering::AllOk))
         && spread.partitions > 1
         && (spread.together().is_none() || spec.flags.has(Flags::ALL_DATABASES));
@@ -184,7 +242,9 @@ fn begin_planned(
         Plan::Session(op) => Dispatch::Session(op),
         Plan::One { partition, slot } => Dispatch::One { partition, slot },
         Plan::Script(slot) => in_cluster(backend).map(|()| Dispatch::Script(slot))?,
-        Plan::Gather(gather) => FanOut::Scatter(Scatter::new(gather, command, first)).resume(backend, out),
+        Plan::Gather(gather) => {
+            FanOut::Scatter(Scatter::begin(gather, command, first, backend)).resume(backend, out)
+        }
     })
 }
 
@@ -203,7 +263,7 @@ pub(crate) fn begin_at_primaries(
     let Plan::Gather(gather) = plan(command.spec, command.args, command.proto, spread, 0)? else {
         return begin(command, first, backend, out);
     };
-    Ok(FanOut::Scatter(Scatter::new(gather, command, first).at_primaries(node)).resume(backend, out))
+    Ok(FanOut::Scatter(Scatter::new(gather, command, first, None).at_primaries(node)).resume(backend, out))
 }
 
 /// Whether a command such as MOVE writes to another database, and needs a distributed transaction for that.

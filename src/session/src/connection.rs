@@ -5,6 +5,7 @@
 //! partitions is split into *parts*, each of which is a separate operation.
 
 mod blocked;
+mod claims;
 mod completion;
 mod dispatch;
 mod exec;
@@ -172,6 +173,8 @@ impl Connection {
                 messages_after: 0,
                 publications: Publications::default(),
                 watches: Watches::default(),
+                claims: Default::default(),
+                last_script: Default::default(),
                 refusals: Refusals::default(),
                 stalls: Stalls::default(),
                 pops: Pops::default(),

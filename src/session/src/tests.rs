@@ -427,7 +427,7 @@ fn replies_leave_in_order() {
     let mut node = TestNode::new(16);
     let mut connection = node.connect();
     node.deferring = true;
-    connection.receive(b"SET a 1\r\nPING\r\nGET a\r\nMGET a b c\r\nFOO\r\nINCR a\r\n", &mut node);
+    connection.receive(b"SET a 1\r\nPING\r\nGET a\r\nMGET a b c\r\nFOO\r\nINCR d\r\n", &mut node);
     assert_eq!(node.waiting.len(), 6, "the parts of MGET are under way together");
     assert!(connection.is_waiting());
     node.release(5, &mut connection);
@@ -440,7 +440,7 @@ fn replies_leave_in_order() {
     node.release(0, &mut connection);
     assert_eq!(
         sent(&mut connection),
-        "*3 $1 1 $-1 $-1 -ERR unknown command 'FOO', with args beginning with:  :2"
+        "*3 $1 1 $-1 $-1 -ERR unknown command 'FOO', with args beginning with:  :1"
     );
     assert!(!connection.is_waiting());
 }

@@ -52,7 +52,8 @@ pub(crate) enum Destination {
     Distributed,
 }
 
-/// A watched key, and its version at the time of WATCH. The version is 0 if the key didn't exist. It is [`NO_VERSION`]
+/// A watched key, and its version at the time of WATCH. A missing key has the number of its
+/// [absence](ringdove_core::absences), or 0 at level 7. It is [`NO_VERSION`]
 /// if WATCH has failed, so that an EXEC that is already on its way does not run unguarded.
 #[derive(Debug)]
 pub(crate) struct Watched {
@@ -124,7 +125,7 @@ pub(crate) fn take_versions(transaction: Option<&mut Transaction>, number: u64, 
     for (at, watched) in all.filter(|watched| watched.awaited == Some(number)).enumerate() {
         watched.awaited = None;
         if let Some(&Reply::Integer(version)) = versions.get(at) {
-            watched.version = Version(version as u64);
+            watched.version = Version(version.unsigned_abs());
         }
     }
     reply.to_vec()

@@ -68,6 +68,7 @@ checkers! {
     Watches: "transactions with a watched read",
     Tokens: "elements that move between lists",
     Pipelines: "replies in pipelines",
+    SeveralKeys: "requests on several slots",
     Swaps: "pipelines in swapped databases",
     Visits: "blocked workers whose connections close",
     Revocations: "blocked commands that lose their permission",

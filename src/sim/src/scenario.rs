@@ -567,6 +567,7 @@ impl Run {
                     self.workload.users.step(&mut self.cluster)?;
                     self.workload.visits.step(&mut self.cluster)?;
                     self.workload.pipelines.step(&mut self.cluster)?;
+                    self.workload.several_keys.step(&mut self.cluster)?;
                     self.workload.swaps.step(&mut self.cluster)?;
                     self.workload.loads.step(&mut self.cluster)?;
                     self.workload.timeouts.step(&mut self.cluster)?;

@@ -11,6 +11,7 @@ use crate::shard::{ScanLimit, Shard, now_s};
 use crate::undo_log::UndoLog;
 use crate::usage::Usage;
 use crate::{EntryKind, Value, ValueBuf};
+use ringdove_core::absences::Absences;
 use ringdove_core::database::{DatabaseMaps, Spread};
 use ringdove_core::hlc::Hlc;
 use ringdove_core::ids::{Level, MapId, PartitionId, Version};
@@ -119,6 +120,8 @@ pub struct Keyspace<'a> {
     retry_at_ms: u64,
     /// Receives keyspace notifications; `None` if they are disabled.
     pub notifications: Option<&'a mut Notifications>,
+    /// The missing keys that clients watch; `None` except at a primary.
+    pub absences: Option<&'a mut Absences>,
     /// The bug that the simulator injects into commands, if any.
     pub mutation: Mutation,
     /// The most entries in a new block of a stream (`stream-node-max-entries`); 0 means no limit.
@@ -165,6 +168,7 @@ impl<'a> Keyspace<'a> {
             eviction: EvictionPolicy::NoEviction,
             retry_at_ms: 0,
             notifications: None,
+            absences: None,
             mutation: Mutation::default(),
             stream_block_len_max: STREAM_BLOCK_LEN_DEFAULT,
             arena_bytes_max: u64::MAX,

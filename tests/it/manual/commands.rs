@@ -30,7 +30,7 @@ const GROUPS: [(&str, &str); 19] = [
 ];
 
 /// The commands that only nodes and tools send. The page names them, and does not describe them.
-const INTERNAL: [&str; 20] = [
+const INTERNAL: [&str; 21] = [
     "RD.BACKUP",
     "RD.EVAL",
     "RD.EXCERPT",
@@ -47,6 +47,7 @@ const INTERNAL: [&str; 20] = [
     "RD.ROLE",
     "RD.TX",
     "RD.TX_RO",
+    "RD.WATCH",
     "RD.XLASTID",
     "RD.XRESTORE",
     "RD.XWAIT",
@@ -131,6 +132,10 @@ fn across_slots(spec: &CommandSpec) -> Option<&'static str> {
         }
         _ if has_one_key_at_most => return None,
         Route::Session(_) if !spec.flags.has(Flags::WRITE) => "Accepts keys of any slots.",
+        Route::PerKey(_) if spec.is_write() => "Is an [atomic write](#keys-in-several-slots).",
+        Route::PerKey(_) if spec.group != command::Group::RINGDOVE => {
+            "Is an [atomic read](#keys-in-several-slots)."
+        }
         Route::PerKey(_) | Route::Session(_) => "Is [atomic for each key](#keys-in-several-slots).",
         Route::Copies => "Runs on [copies of the values](#keys-in-several-slots).",
         Route::Streams => "Is [atomic for each stream](streams.md#blocking-reads).",

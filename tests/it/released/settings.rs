@@ -315,8 +315,11 @@ fn what_is_not_set_is_as_it_was() {
     assert_eq!(config.failure_timeout, Duration::from_millis(1_500));
     assert!(!config.opens_resp && !config.opens_admin && !config.keep_refused_clients);
     let groups = ["*queues:", "bq:*:", "bull:", "docket:", "dramatiq", "resque:", "rq:", "rsmq:", "saq:"];
-    // Version 0.5.0 has added `unacked`. The default only applies to new clusters, so no stored key changes its slot.
-    assert_eq!(config.key_groups.as_slice(), [&groups[..], &["unacked"]].concat());
+    // Version 0.5.0 has added `unacked`, and 0.6.0 `prefect`. The default only applies to new clusters, so no stored key changes its slot.
+    assert_eq!(
+        config.key_groups.as_slice(),
+        [&groups[..5], &["prefect"], &groups[5..], &["unacked"]].concat()
+    );
 }
 
 #[test]

@@ -44,6 +44,7 @@ mod documents;
 mod failures;
 mod maps;
 mod scripts;
+mod several_keys;
 mod streams;
 mod transactions;
 mod values;

@@ -440,6 +440,8 @@ impl State {
             Err(refusal) => return ok(format!("-{refusal}\r\n").into_bytes()),
         };
         match plan {
+            // A cluster that splits writes refuses `set_many` in this way.
+            Plan::Session(_) if spec.name == "rd.tx" => ok(b"-ERR syntax error\r\n".to_vec()),
             Plan::Session(_) => ok(b"+PONG\r\n".to_vec()),
             Plan::Script(_) => ok(b"-ERR the fake cluster runs no scripts\r\n".to_vec()),
             Plan::One { partition, .. } => {
@@ -457,7 +459,7 @@ impl State {
                 assert!(head.exactly_once.is_none(), "a command in parts can't be numbered");
                 loop {
                     let mut replies = Vec::new();
-                    while let Some(sub) = gather.next_request(self.table.spread_of(head.map)) {
+                    while let Some(sub) = gather.next_request() {
                         let reply = self.execute(sub.spec, sub.partition, head.map, &sub.args);
                         replies.push((sub.index, reply));
                     }

@@ -22,6 +22,7 @@ mod list;
 mod load;
 mod lock;
 mod lock_request;
+mod many;
 mod open;
 mod options;
 mod reply;
@@ -67,8 +68,7 @@ pub use watch::Watch;
 use crate::codec::{Codec, Decimal, Integer, Json};
 use crate::error::Error;
 use collection::CollectionRef;
-use futures_util::StreamExt;
-use futures_util::stream::FuturesUnordered;
+use many::Replies;
 use options::millis;
 use ringdove_core::ids::{MapId, Version};
 use ringdove_core::resp::Reply;
@@ -77,9 +77,6 @@ use std::fmt;
 use std::marker::PhantomData;
 use std::time::{Duration, SystemTime};
 
-/// Maximum number of single-key operations that [`Map::set_many`] and [`Map::delete_many`] have in
-/// flight.
-const CONCURRENT_MAX: usize = 256;
 /// [`Map::get`] and [`Map::set`] encode keys and values of up to these sizes without an allocation.
 const INLINE_KEY_BYTES: usize = 32;
 const INLINE_VALUE_BYTES: usize = 128;
@@ -87,6 +84,10 @@ const INLINE_VALUE_BYTES: usize = 128;
 /// Executes the commands of a map. Implemented by [`Client`](crate::client::Client), and by the handle of an embedded
 /// node.
 pub trait Caller: Clone + Send + Sync {
+    /// Whether the commands run on a node in this process, so that the caller never has to send them again.
+    #[doc(hidden)]
+    const IS_EMBEDDED: bool = false;
+
     /// Runs a command on a map. The first argument is the command's name. An error reply is returned as `Err`, never as
     /// [`Ok(Reply::Error)`](Reply::Error).
     fn call(&self, map: MapId, args: &[&[u8]]) -> impl Future<Output = Result<Reply, Error>> + Send;
@@ -120,8 +121,7 @@ type Types<K, V> = (fn(&K), fn() -> V);
 /// A map (namespace) of the cluster, with keys of type `K` and values of type `V`. `C` runs its commands, and the
 /// [codec](crate::codec) `E` encodes its values and the elements of its collections.
 ///
-/// Clones are cheap. An operation on one key is atomic. An operation on several keys is atomic for each key, but not as
-/// a whole, unless it is part of a [`transaction`](Map::transaction).
+/// Clones are cheap. Each operation is atomic, within the limits that [`set_many`](Map::set_many) states.
 /// [`Error::write_outcome`] tells whether a failed write was applied.
 pub struct Map<K: ?Sized, V, C, E = Json> {
     caller: C,
@@ -249,7 +249,8 @@ impl<K: Key + ?Sized, V, C: Caller, E: Codec<V>> Map<K, V, C, E> {
         }
     }
 
-    /// Returns the values of several keys, in the order of `keys`.
+    /// Returns the values of several keys, in the order of `keys`. The result never shows half of a transaction, or of another write
+    /// of several keys.
     ///
     /// # Errors
     /// Returns the same errors as [`get`](Self::get).
@@ -334,15 +335,17 @@ impl<K: Key + ?Sized, V, C: Caller, E: Codec<V>> Map<K, V, C, E> {
         options.outcome(&self.codec, self.call(&args).await?)
     }
 
-    /// Sets several keys, each as [`set_with`](Self::set_with) does. Returns the number of keys
-    /// written. The writes run concurrently and independently: after an error some of them may have
-    /// been done.
+    /// Sets several keys atomically, each as [`set_with`](Self::set_with) does. Returns the number of keys written.
+    ///
+    /// The keys are written one by one if they are more than 10,000 or have more than 16 MiB with their values, or if the cluster has the
+    /// setting `split-writes`. After an error, some of them may then have been written.
     ///
     /// # Errors
-    /// Returns the error of the first write that fails.
+    /// Returns an [`Error`] if the command fails. With an expiry or a condition, [`Error::WrongType`] concerns only the keys that hold
+    /// locks, and the other keys have been written.
     ///
     /// # Cancel safety
-    /// If the future is dropped, any of the writes may still take effect.
+    /// If the future is dropped, the write may still take effect.
     pub async fn set_many<'q, Q>(
         &self,
         entries: impl IntoIterator<Item = (&'q Q, &'q V)>,
@@ -353,19 +356,20 @@ impl<K: Key + ?Sized, V, C: Caller, E: Codec<V>> Map<K, V, C, E> {
         Q: Key + ?Sized + 'q,
         V: 'q,
     {
+        let mut words: Vec<Cow<'q, [u8]>> = Vec::new();
         // A future that keeps an iterator with a closure on references cannot be spawned.
-        let mut entries = Vec::from_iter(entries).into_iter();
-        let mut in_flight = FuturesUnordered::new();
-        let mut written = 0;
-        loop {
-            while in_flight.len() < CONCURRENT_MAX
-                && let Some((key, value)) = entries.next()
-            {
-                in_flight.push(self.set_with(key, value, options));
-            }
-            match in_flight.next().await {
-                Some(outcome) => written += u64::from(outcome?.written),
-                None => return Ok(written),
+        for (key, value) in Vec::from_iter(entries) {
+            words.extend([key.to_bytes()?, self.codec.encode(value)?]);
+        }
+        let (words, rest): (Vec<&[u8]>, _) = (words.iter().map(|word| &**word).collect(), options.args());
+        let rest: Vec<&[u8]> = rest.iter().map(|word| &**word).collect();
+        let each: Vec<Vec<&[u8]>> =
+            words.chunks(2).map(|pair| [&[&b"SET"[..]], pair, &rest].concat()).collect();
+        let whole: Option<Vec<&[u8]>> = rest.is_empty().then(|| [&[&b"MSET"[..]], &words[..]].concat());
+        match many::write(&self.caller, self.id, whole.as_deref(), &each).await? {
+            Replies::Whole(reply) => reply::ok(reply).map(|()| each.len() as u64),
+            Replies::Each(replies) => {
+                replies.into_iter().map(|it| Ok(u64::from(options.outcome(&self.codec, it)?.written))).sum()
             }
         }
     }
@@ -385,32 +389,24 @@ impl<K: Key + ?Sized, V, C: Caller, E: Codec<V>> Map<K, V, C, E> {
         reply::flag(self.call(&[b"DEL", &key]).await?)
     }
 
-    /// Deletes several keys, each independently. Returns the number of keys that existed.
+    /// Deletes several keys atomically, within the limits of [`set_many`](Self::set_many). Returns the number of keys that existed.
     ///
     /// # Errors
-    /// Returns the error of the first deletion that fails. Some keys may have been deleted by then.
+    /// Returns an [`Error`] if the command fails.
     ///
     /// # Cancel safety
-    /// If the future is dropped, any of the deletions may still take effect.
+    /// If the future is dropped, the write may still take effect.
     pub async fn delete_many<'q, Q>(&self, keys: impl IntoIterator<Item = &'q Q>) -> Result<u64, Error>
     where
         K: BorrowKey<Q>,
         Q: Key + ?Sized + 'q,
     {
-        // See `set_many`.
-        let mut keys = Vec::from_iter(keys).into_iter();
-        let mut in_flight = FuturesUnordered::new();
-        let mut deleted = 0;
-        loop {
-            while in_flight.len() < CONCURRENT_MAX
-                && let Some(key) = keys.next()
-            {
-                in_flight.push(self.delete(key));
-            }
-            match in_flight.next().await {
-                Some(existed) => deleted += u64::from(existed?),
-                None => return Ok(deleted),
-            }
+        let keys: Vec<Cow<'q, [u8]>> = keys.into_iter().map(Key::to_bytes).collect::<Result<_, _>>()?;
+        let whole: Vec<&[u8]> = std::iter::once(&b"DEL"[..]).chain(keys.iter().map(|key| &**key)).collect();
+        let each: Vec<Vec<&[u8]>> = whole[1..].iter().map(|key| vec![whole[0], key]).collect();
+        match many::write(&self.caller, self.id, Some(&whole), &each).await? {
+            Replies::Whole(reply) => reply::unsigned(reply),
+            Replies::Each(replies) => replies.into_iter().map(reply::unsigned).sum(),
         }
     }
 

@@ -169,7 +169,7 @@ impl<C: Caller> Transaction<C> {
     /// Reads a key from the cluster, unless that has been done.
     async fn fetch(&self, place: Place) -> Result<(), Error> {
         if self.with(place.clone(), |access| access.stored.is_none())? {
-            let stored: Stored = Stored::fetch(&self.caller, &place).await?;
+            let stored: Stored = Stored::watch(&self.caller, &place).await?;
             // A concurrent read of the same key may have finished first, and its result has been used.
             self.with(place, |access| {
                 access.stored.get_or_insert(stored);

@@ -1,17 +1,17 @@
 //! Runs reads whose keys are in several slots, such as SUNION. The node that received the command copies the values
 //! from their primaries, and runs the command on these temporary copies.
 //!
-//! Each value is copied atomically, but the values are copied at different times. The reply may therefore combine
-//! values that never existed at the same time. No value is requested twice, so later commands on its key may follow at once.
+//! The values of one partition are copied together, and the caller checks that no transaction has run between the copies of different
+//! partitions (`ringdove_core::commit_age`).
 
 use super::error::CommandError;
 use super::execution::{Execution, Request, execute};
 use super::gather::number_of;
 use super::spec::{CommandSpec, Flags, Group};
-use super::work::{Stored, estimates};
+use super::work::{Estimation, READ_STEPS, SKIP_STEPS, Stored, Work, sum};
 use ringdove_core::hlc::Hlc;
 use ringdove_core::ids::MapId;
-use ringdove_core::key_spec::Movable;
+use ringdove_core::key_spec::{KeySpec, Movable};
 use ringdove_core::number::parse_integer;
 use ringdove_core::resp::{Proto, ReplyWriter};
 use ringdove_core::time::Now;
@@ -21,36 +21,51 @@ use std::collections::HashSet;
 
 #[rustfmt::skip] // One row per line.
 pub(super) const SPECS: &[CommandSpec] = &[
-    CommandSpec::key(Group::RINGDOVE, "rd.records", 3, Flags::READONLY.and(Flags::RETURNS_VALUES), records, "0.1.1", "Read a value of any type as records, or its length if that exceeds a number of bytes: for reads of keys in several slots")
+    CommandSpec::key(Group::RINGDOVE, "rd.records", -3, Flags::READONLY.and(Flags::RETURNS_VALUES), records, "0.1.1", "Read values of any type as records, or their length if that exceeds a number of bytes: for reads of keys in several slots")
         .with_flags(Flags::LENDS)
-        .with_work(estimates::UP_TO_BYTES),
+        .with_keys(KeySpec { last: -2, ..KeySpec::ALL })
+        .with_work(Work::Custom(work_of_records)),
 ];
 
 /// The maximum total size of the values that one command may copy, in bytes.
 const BYTES_MAX: usize = 128 << 20;
+/// A command that can run where its largest value is does so rather than copy more than this from one partition.
+const SMALL_BYTES_MAX: usize = 256 << 10;
 /// Values of more bytes than this in total are long work to decode.
 const SHORT_BYTES_MAX: usize = 128 << 10;
 /// A command on the copies that takes more steps than this is long work.
 const SHORT_STEPS_MAX: u64 = 10_000_000;
-/// The maximum number of requests for values that are in flight at the same time.
+/// The maximum number of keys whose values are requested at the same time.
 pub(super) const IN_FLIGHT_MAX: usize = 64;
 
-/// `RD.RECORDS key bytes-max` replies with the value encoded as records, or only with its length if that exceeds
-/// `bytes-max`.
+fn bytes_max_of(args: &[&[u8]]) -> Option<usize> {
+    usize::try_from(parse_integer(args.last()?)?).ok()
+}
+
+fn work_of_records(e: &Estimation<'_>) -> u64 {
+    let steps_max: u64 = (bytes_max_of(e.args).unwrap_or(0) as u64).saturating_mul(SKIP_STEPS);
+    sum(e.spec.keys.of(e.args).map(|key| e.extent(key).all(READ_STEPS))).min(steps_max)
+}
+
+/// `RD.RECORDS key… bytes-max` replies with the values encoded as records, or only with their length if that exceeds
+/// `bytes-max`. The reply is null if no key exists.
 fn records(e: &mut Execution<'_, '_>) -> Result<(), CommandError> {
-    let bytes_max = parse_integer(e.args[2]).and_then(|bytes| usize::try_from(bytes).ok());
-    let (key, bytes_max) = (e.lent_key(), bytes_max.ok_or(CommandError::NotInteger)?);
-    let Some(view) = e.keys.get(key) else {
-        e.reply.null();
-        return Ok(());
-    };
-    if view.value.content_len() > bytes_max {
-        e.reply.count(view.value.content_len() as u64);
-        return Ok(());
+    let bytes_max: usize = bytes_max_of(e.args).ok_or(CommandError::NotInteger)?;
+    let (mut records, mut bytes): (Vec<u8>, usize) = (Vec::new(), 0);
+    for index in 1..e.args.len() - 1 {
+        let key = e.lent_key(index);
+        let Some(view) = e.keys.get(key) else { continue };
+        // A key counts too, so that a repeated key with an empty value cannot make the reply far longer than the request.
+        bytes += view.value.content_len() + if index > 1 { key.key.len() } else { 0 };
+        if bytes <= bytes_max.min(BYTES_MAX) {
+            view.each_effect(|effect| record::encode(effect, &mut records));
+        }
     }
-    let mut records = Vec::new();
-    view.each_effect(|effect| record::encode(effect, &mut records));
-    e.reply.bulk(&records);
+    match records.is_empty() {
+        _ if bytes > bytes_max.min(BYTES_MAX) => e.reply.count(bytes as u64),
+        true => e.reply.null(),
+        false => e.reply.bulk(&records),
+    }
     Ok(())
 }
 
@@ -58,11 +73,14 @@ fn records(e: &mut Execution<'_, '_>) -> Result<(), CommandError> {
 #[derive(Debug)]
 pub(super) struct Copies {
     map: MapId,
-    /// The indices of the distinct keys among the arguments.
-    keys: Vec<usize>,
-    /// The number of bytes that may still be copied. The next field holds the same number as text.
+    /// The number of bytes that may still be copied.
     bytes_left: usize,
-    bytes_left_text: String,
+    /// The limit for the next part, as text.
+    limit_text: String,
+    /// Whether only [small](SMALL_BYTES_MAX) values are copied.
+    only_small: bool,
+    /// Whether a value was left out for that reason.
+    pub lacks_large: bool,
     /// The records of the values that have not been added to `shard` yet.
     encoded: Vec<Vec<u8>>,
     shard: Shard,
@@ -71,21 +89,25 @@ pub(super) struct Copies {
     log: RecordLog,
 }
 
+/// The indices of a command's distinct keys among its arguments. The keys must be consecutive arguments.
+pub(super) fn distinct_keys(spec: &CommandSpec, args: &[&[u8]]) -> impl Iterator<Item = usize> {
+    let first = match spec.keys.movable {
+        Movable::Counted(at) => at + 1,
+        Movable::No | Movable::CountedPairs(_) | Movable::Streams | Movable::Stored(_) => spec.keys.first,
+    };
+    let mut seen = HashSet::new();
+    (usize::from(first)..).zip(spec.keys.of(args)).filter(move |(_, key)| seen.insert(*key)).map(|(at, _)| at)
+}
+
 impl Copies {
-    /// Creates an empty store for the command with the arguments `args`. The command's keys must be consecutive
-    /// arguments.
-    pub fn new(spec: &CommandSpec, args: &[&[u8]], map: MapId) -> Copies {
-        let first = match spec.keys.movable {
-            Movable::Counted(at) => at + 1,
-            Movable::No | Movable::CountedPairs(_) | Movable::Streams | Movable::Stored(_) => spec.keys.first,
-        };
-        let mut seen = HashSet::new();
-        let distinct = (usize::from(first)..).zip(spec.keys.of(args)).filter(|(_, key)| seen.insert(*key));
+    /// Creates an empty store for values of `map`.
+    pub fn new(map: MapId, only_small: bool) -> Copies {
         Copies {
             map,
-            keys: distinct.map(|(at, _)| at).collect(),
             bytes_left: BYTES_MAX,
-            bytes_left_text: BYTES_MAX.to_string(),
+            limit_text: String::new(),
+            only_small,
+            lacks_large: false,
             encoded: Vec::new(),
             shard: Shard::new(),
             arena: Arena::new(),
@@ -94,20 +116,18 @@ impl Copies {
         }
     }
 
-    /// The number of parts, each of which requests the value of one key.
-    pub fn parts(&self) -> u32 {
-        self.keys.len() as u32
+    /// The maximum length of the values of the next part.
+    pub fn limit(&mut self) -> &[u8] {
+        self.limit_text =
+            self.bytes_left.min(if self.only_small { SMALL_BYTES_MAX } else { BYTES_MAX }).to_string();
+        self.limit_text.as_bytes()
     }
 
-    /// The index of a part's key among the arguments, and the maximum length of the value.
-    pub fn key_and_limit(&self, part: u32) -> (usize, &[u8]) {
-        (self.keys[part as usize], self.bytes_left_text.as_bytes())
-    }
-
-    /// Stores the value in the reply to a part.
+    /// Stores the values in the reply to a part.
     pub fn take(&mut self, reply: &[u8]) -> Result<(), CommandError> {
         if reply.starts_with(b":") {
-            return Err(CommandError::CopiesTooLong { bytes_max: BYTES_MAX });
+            self.lacks_large = self.only_small;
+            return self.only_small.ok_or(CommandError::CopiesTooLong { bytes_max: BYTES_MAX });
         }
         let Some((length, rest)) = number_of(reply, b'$') else {
             // Null in RESP3.
@@ -119,7 +139,6 @@ impl Copies {
             .bytes_left
             .checked_sub(length)
             .ok_or(CommandError::CopiesTooLong { bytes_max: BYTES_MAX })?;
-        self.bytes_left_text = self.bytes_left.to_string();
         self.encoded.push(records.to_vec());
         Ok(())
     }
@@ -169,9 +188,7 @@ mod tests {
 
     #[test]
     fn malformed_record_replies_are_refused() {
-        let args = [&b"SUNION"[..], b"a", b"b"];
-        let spec = &CommandSpec { keys: ringdove_core::key_spec::KeySpec::ALL, ..SPECS[0] };
-        let copies = || Copies::new(spec, &args, MapId(0));
+        let copies = || Copies::new(MapId(0), false);
         assert_eq!(copies().take(b"$-1\r\n"), Ok(()));
         assert_eq!(copies().take(b"_\r\n"), Ok(()));
         for reply in [&b"+OK\r\n"[..], b"$3\r\nabc\r\n", b"$99\r\nabc\r\n", b"*0\r\n", b"$", b""] {

@@ -138,9 +138,9 @@ impl<'a> Execution<'a, '_> {
     }
 
     /// The key that the command [lends](Flags::LENDS). A transaction may write its copy, so the key loses its reservation.
-    pub(super) fn lent_key(&mut self) -> KeyRef<'a> {
+    pub(super) fn lent_key(&mut self, index: usize) -> KeyRef<'a> {
         self.keys.revokes_reservations = self.keys.has_undo_log();
-        self.key(1)
+        self.key(index)
     }
 
     /// Hashes and returns the key at argument `index`.

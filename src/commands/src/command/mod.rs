@@ -63,7 +63,7 @@ pub use script::management::{CatalogOp, ScriptingOp};
 pub use script::{
     CrossSlotScript, Environment, ScriptRun, ScriptSource, Slice, required_version, wrapped_command,
 };
-pub use script::{ScriptCall, ScriptHeader, redirected_slot};
+pub use script::{ScriptCall, ScriptHeader, redirected_slot, script_slot};
 pub use server::acl::AclOp;
 pub use server::audit::{SUPERUSER, log_use, name_of_map};
 pub use server::basic::{answer_anywhere, is_answered_anywhere};

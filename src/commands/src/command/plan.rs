@@ -65,7 +65,7 @@ pub fn plan(
             check_pairs(spec, args)?;
             match common_slot(spec, args, spread) {
                 Some(slot) => Ok(one(slot, partitions)),
-                None => Ok(Plan::Gather(Box::new(Gather::per_key(spec, gathering, args, proto, partitions)))),
+                None => Ok(Plan::Gather(Box::new(Gather::per_key(spec, gathering, args, proto, spread)))),
             }
         }
         Route::PerPartition(gathering) => {

@@ -180,6 +180,9 @@ impl Flags {
     pub const BACKUP: Flags = Flags(1 << 28);
     /// The command destroys data or administers the cluster, so each use is [logged](super::log_use).
     pub const LOGGED: Flags = Flags(1 << 29);
+    /// The command selects members from its values, as an intersection does. On several slots, it runs where its largest value is, and
+    /// that value may have any size.
+    pub const SELECTS: Flags = Flags(1 << 30);
 
     const NAMES: [(Flags, &'static str); 10] = [
         (Flags::WRITE, "write"),

@@ -1,6 +1,6 @@
 //! Describes a script whose keys do not fit the cluster's key groups, and finds the group that would help.
 
-use super::{CELERY, JOB_QUEUES, KeyGroups, check, match_len, text_of};
+use super::{JOB_QUEUES, KeyGroups, LATER_DEFAULTS, check, match_len, text_of};
 use crate::ids::{Slot, hashed_text};
 use serde::{Deserialize, Serialize};
 
@@ -97,7 +97,7 @@ fn advised_list(groups: &[String], group: &str) -> String {
         return text;
     }
     if has_default {
-        words.retain(|word| !JOB_QUEUES.contains(word) && *word != CELERY);
+        words.retain(|word| !JOB_QUEUES.contains(word) && !LATER_DEFAULTS.contains(word));
         words.insert(0, "default");
     }
     words.push(group);

@@ -69,7 +69,7 @@ fn of_words(words: &[&str]) -> Result<KeyGroups, String> {
         };
     }
     groups.extend(JOB_QUEUES.map(String::from));
-    KeyGroups::new(groups).map(KeyGroups::with_celery)
+    KeyGroups::new(groups).map(KeyGroups::with_later_defaults)
 }
 
 fn is_any(word: &str, words: &[&str]) -> bool {

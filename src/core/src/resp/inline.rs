@@ -35,6 +35,12 @@ pub(super) fn split(line: &[u8], unquoted: &mut Vec<u8>, mut visit: impl FnMut(u
     }
 }
 
+/// The bytes that a word in double quotes stands for. `text` begins after the opening quote.
+pub fn unquote(text: &[u8]) -> Option<Vec<u8>> {
+    let mut unquoted: Vec<u8> = Vec::new();
+    double_quoted(text, &mut unquoted).map(|_| unquoted)
+}
+
 fn is_blank(byte: u8) -> bool {
     byte.is_ascii_whitespace() || byte == 0x0b || byte == 0
 }

@@ -17,6 +17,7 @@ pub use decoder::{
     ProtocolError, Trust,
 };
 pub use excess::{Excess, Limit};
+pub use inline::unquote;
 pub use reply::{Reply, ReplyError, ReplyLimits, reply_len};
 pub use writer::ReplyWriter;
 

@@ -4,7 +4,7 @@ use super::{Activity, LaneState};
 use crate::controller::Report;
 use crate::message::{self, ForwardOutcome, Message, Records, forward_reply};
 use crate::peers::{Mark, Receipt, ToPeer};
-use crate::waiting::{Parked, StepId};
+use crate::waiting::{Parked, is_for_engine};
 use ringdove_commands::command::CrossSlotScript;
 use ringdove_commands::op::ReplyBytes;
 use ringdove_core::ids::{Incarnation, NodeId, PartitionId};
@@ -49,7 +49,7 @@ pub struct ForNode {
     /// The steps of distributed transactions that are to be sent.
     pub steps: VecDeque<Parked>,
     /// The answers to such steps.
-    pub answers: VecDeque<(StepId, ReplyBytes)>,
+    pub answers: VecDeque<(RequestId, ReplyBytes)>,
     /// The writes of local clients that are in doubt, each with its age.
     pub doubts: Vec<(RequestId, u64)>,
     /// Partitions whose parked operations may run now.
@@ -155,9 +155,9 @@ impl Outbox {
 
     /// Hands a reply to a local client.
     pub fn complete(&mut self, request_id: RequestId, reply: ReplyBytes) {
-        match StepId::of(request_id) {
-            None => self.completions.push_back((request_id, reply)),
-            Some(call) => self.for_node().answers.push_back((call, reply)),
+        match is_for_engine(request_id) {
+            false => self.completions.push_back((request_id, reply)),
+            true => self.for_node().answers.push_back((request_id, reply)),
         }
     }
 

@@ -59,6 +59,11 @@ pub struct LaneState {
     restored: (u64, usize),
     /// True if no more memory can be freed for the current write, so it must run or fail now.
     pub(crate) has_freed_memory: bool,
+    /// True while a part of a write runs whose memory has been checked as a whole.
+    pub(crate) is_admitted: bool,
+    pub(crate) stamps: super::Stamps,
+    /// The missing keys that clients watch at the primaries here.
+    pub(crate) absences: ringdove_core::absences::Absences,
     /// Whether a replica here has been found to keep a large reply (`lane/large_replies.rs`).
     pub(crate) has_large_replies: bool,
     /// True while the lane is lent to a job, in which long work may run.

@@ -57,6 +57,15 @@ impl Backend for EngineSink<'_> {
         self.engine.submit(self.now, self.request_id(request_id), &op, out)
     }
 
+    fn splits_writes(&self) -> bool {
+        self.engine.config().splits_writes
+    }
+
+    fn write_atomically(&mut self, op_id: OpId, op: Op<'_>, out: &mut Vec<u8>) -> Submitted {
+        let request_id: RequestId = self.request_id(op_id);
+        super::spanning_writes::submit(self.engine(), request_id, &op, out)
+    }
+
     fn publish(&mut self, request_id: OpId, publication: &Publication<'_>, out: &mut Vec<u8>) -> Submitted {
         self.engine.publish(self.now, self.request_id(request_id), publication, out)
     }
@@ -122,6 +131,8 @@ impl Backend for EngineSink<'_> {
                 let now: Now = node.cx.view.now;
                 engine.input(now, |engine| super::put_backs::begin(&mut engine.node, reply, false));
             }
+            ClientRequest::CountRepeatedRead => node.cx.stats.reads_repeated += 1,
+            ClientRequest::CountLargeWrite => node.cx.stats.large_writes_split += 1,
             ClientRequest::NoTouch(is_on) => engine.set_no_touch(connection, is_on),
             ClientRequest::Answer(query, count) => node.answer_query(query, Tally::of(count)),
             request => node.clients.request(&mut node.cx, connection, request),

@@ -1,9 +1,9 @@
 //! Carries the steps of distributed transactions and of cuts, and their answers, between the partitions and the node.
 //! `partition/primary/transactions/` and `node/cuts.rs` have the protocols.
 
-use super::Engine;
+use super::{Engine, spanning_writes};
 use crate::lane::LaneInput;
-use crate::waiting::Parked;
+use crate::waiting::{Parked, StepId, WriteId};
 use ringdove_core::ids::PartitionId;
 
 /// The most rounds of steps and answers per call. A transaction whose partitions have no other replicas needs six.
@@ -23,7 +23,13 @@ impl Engine {
             // A step may depend on a write in another lane, so it must follow that write in the journal.
             self.lanes.journal();
             let (steps, answers) = (self.node.ops.waiting.take_steps(), self.node.cx.queues.take_answers());
-            for (call, reply) in answers {
+            let has_ended_writes: bool =
+                answers.iter().any(|&(request_id, _)| StepId::of(request_id).is_none());
+            for (request_id, reply) in answers {
+                let Some(call) = StepId::of(request_id) else {
+                    spanning_writes::answered(&mut self.node, WriteId::of(request_id), reply);
+                    continue;
+                };
                 match self.lanes.lane_id(call.partition()) {
                     Some(lane) => self.tell_lane(lane, LaneInput::StepAnswered(call, reply)),
                     None if call.is_of_cut() => {
@@ -32,6 +38,9 @@ impl Engine {
                     None if call.is_of_put_back() => super::put_backs::answered(&mut self.node, call, &reply),
                     None => self.write_settled(call, reply),
                 }
+            }
+            if has_ended_writes {
+                spanning_writes::start_ready(self);
             }
             while let Some((cut, order)) = self.node.cuts.next_order(&mut self.node.cx, self.lanes.count()) {
                 self.tell_lanes(&LaneInput::Cut(cut, order));

@@ -148,6 +148,7 @@ impl Engine {
             if is_slow {
                 engine.tick_slow(now);
             }
+            super::spanning_writes::tick(engine);
             super::departures::tick(engine, is_slow);
             engine.update_lanes();
             engine.lanes.tick_expiry(&engine.node.cx.view);

@@ -199,6 +199,22 @@ impl Buffer {
         other.clear();
     }
 
+    /// Moves all items of `other` into the last frame of this buffer, so that a crash keeps all of that frame's items or none. Unless the
+    /// items `continue` earlier ones, they may also begin a frame.
+    pub fn absorb_joined(&mut self, other: &mut Buffer, continues: bool) {
+        let is_closed =
+            |last: &FrameStart| last.goes_on || self.bytes.len() - last.at >= self.frame_bytes_max;
+        if !continues && self.frames.last().is_none_or(is_closed) {
+            self.begin_frame(false);
+        }
+        for (index, frame) in other.frames.iter().enumerate() {
+            let end: usize = other.frames.get(index + 1).map_or(other.len(), |next| next.at);
+            self.bytes.extend_from_slice(&other.bytes[frame.at + FRAME_HEAD_BYTES..end]);
+        }
+        self.has_changes |= other.has_changes;
+        other.clear();
+    }
+
     /// Fills in the frame headers and returns the bytes to write at position `at`. Everything before `synced` is
     /// already on disk.
     pub fn seal(&mut self, store: StoreId, at: Position, synced: Position) -> &[u8] {

@@ -377,6 +377,18 @@ impl Lanes {
         Some(self.journal.insert(journal))
     }
 
+    /// Moves the items of the lanes with these partitions into one frame of the node's journal buffer.
+    pub(crate) fn join_journals(&mut self, partitions: impl Iterator<Item = PartitionId>) {
+        let Some(mut journal) = self.journal.take() else { return };
+        let mut continues: bool = false;
+        for id in partitions {
+            if let Some(own) = self.lane_of(id).state.journal.as_deref_mut().filter(|own| !own.is_empty()) {
+                journal.absorb_joined(own, std::mem::replace(&mut continues, true));
+            }
+        }
+        self.journal = Some(journal);
+    }
+
     /// The node's journal buffer alone. An item that is appended now precedes the items that are still in the lanes.
     pub(crate) fn journal_ahead(&mut self) -> Option<&mut Buffer> {
         self.journal.as_deref_mut()

@@ -206,7 +206,7 @@ impl Lane {
             let is_kept = matches!(partition.role, Role::Unassigned) && partition.replica.is_some();
             if !is_unchanged || !has_same_members || out_of_service != self.state.view.out_of_service {
                 partition.note_readers(&self.state, &before);
-                partition.update_reader(&self.state);
+                partition.update_reader(&mut self.state);
             }
             if !is_unchanged || is_kept {
                 partition.install(&mut self.state, assignment);

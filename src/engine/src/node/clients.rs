@@ -98,6 +98,8 @@ impl Clients {
             ClientRequest::AwaitEndOfPause => drop(self.paused.insert(connection)),
             // `EngineSink` passes these to other parts.
             ClientRequest::Depart { .. }
+            | ClientRequest::CountRepeatedRead
+            | ClientRequest::CountLargeWrite
             | ClientRequest::NoTouch(_)
             | ClientRequest::PutBack(_)
             | ClientRequest::Answer(..) => {}

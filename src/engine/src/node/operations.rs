@@ -33,7 +33,7 @@ impl Operations {
 
     /// The number of operations that are in flight to another node, or have not run yet.
     pub(crate) fn pending(&self) -> usize {
-        self.router.pending() + self.waiting.len() + self.doubts.len()
+        self.router.pending() + self.router.combiner.len() + self.waiting.len() + self.doubts.len()
     }
 
     /// Whether one more operation may wait.

@@ -12,7 +12,7 @@ use super::Output;
 use crate::context::{ForNode, Outbox};
 use crate::controller::Report;
 use crate::peers::Peers;
-use crate::waiting::StepId;
+use crate::waiting::is_for_engine;
 use ringdove_commands::op::ReplyBytes;
 use ringdove_core::ids::{NodeId, PartitionId};
 use ringdove_core::outcome::RequestId;
@@ -30,8 +30,9 @@ pub(crate) struct WorkQueues {
     completions: VecDeque<(RequestId, ReplyBytes)>,
     /// Partitions whose parked (queued) operations may run now.
     runnable: BTreeSet<PartitionId>,
-    /// The answers to the steps of distributed transactions, for the partitions that have sent those steps.
-    answers: VecDeque<(StepId, ReplyBytes)>,
+    /// The answers to the steps of distributed transactions, for the partitions that have sent those steps, and the replies to
+    /// writes on several slots.
+    answers: VecDeque<(RequestId, ReplyBytes)>,
     /// Reports for the controller.
     reports: Vec<Report>,
     /// Nodes to ask for their partition table.
@@ -85,7 +86,7 @@ impl WorkQueues {
     }
 
     /// Takes the answers to the steps of distributed transactions.
-    pub(crate) fn take_answers(&mut self) -> VecDeque<(StepId, ReplyBytes)> {
+    pub(crate) fn take_answers(&mut self) -> VecDeque<(RequestId, ReplyBytes)> {
         std::mem::take(&mut self.answers)
     }
 
@@ -131,9 +132,9 @@ impl WorkQueues {
 
     /// Hands a reply to a local client.
     pub(crate) fn complete(&mut self, request_id: RequestId, reply: ReplyBytes) {
-        match StepId::of(request_id) {
-            None => self.completions.push_back((request_id, reply)),
-            Some(call) => self.answers.push_back((call, reply)),
+        match is_for_engine(request_id) {
+            false => self.completions.push_back((request_id, reply)),
+            true => self.answers.push_back((request_id, reply)),
         }
     }
 

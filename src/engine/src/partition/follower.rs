@@ -106,9 +106,13 @@ impl Partition {
             return Err(AppendError::Unknown);
         }
         if message.continues(replica.last)? {
+            let before: Sequence = replica.last;
             let applied =
                 replica.apply(&mut lane.memory.arena, lane.view.now, message.count, message.records);
             applied.inspect_err(|_| lane.stats.refused.malformed += 1)?;
+            if let Some(reader) = &mut self.reader {
+                reader.mirror.follow(lane, replica, before, message.records);
+            }
             replica.tail.push_or_share(&Group::of(message), || kept(message.records, frame));
             replica.extend_backlog(&lane.view, &mut lane.observed, message.count.into(), || message.records);
             lane.journal_records(message);

@@ -202,6 +202,8 @@ pub struct Replica {
     pub last: Sequence,
     /// The last record known to be committed.
     pub commit: Sequence,
+    /// A [stamp](ringdove_core::commit_age) that holds for all keys.
+    pub(crate) stamped_us: u64,
     /// The recent records, while the partition has an observer.
     backlog: Option<Box<backlog::Backlog>>,
     /// The entries.
@@ -251,6 +253,13 @@ impl Replica {
     /// Creates an empty replica at the start of an epoch.
     pub fn empty(epoch: Epoch) -> Replica {
         Replica { epoch, is_saved: true, ..Replica::default() }
+    }
+
+    /// Stamps all keys with the present time.
+    fn stamp(&mut self, view: &crate::context::NodeView) {
+        if !view.config.mutation.is(Mutant::ServeWithoutStamp) {
+            self.stamped_us = self.stamped_us.max(view.fresh_us());
+        }
     }
 
     /// Whether this replica has never received a record or an entry.

@@ -19,6 +19,7 @@
 //! - `eviction.rs`: deleting expired entries, and those that eviction has chosen.
 //! - `script.rs`: operations that run Lua scripts, which may take several time slices.
 //! - `transactions/`: transactions on several partitions, and their locks.
+//! - `one_step.rs`: the parts of a write on several partitions of a single node.
 //! - `observers/`: the log and the cuts that observers read, and the writes of an import to a standby.
 //! - `overtaking.rs`: which replies to other nodes keep their order.
 //! - `retries.rs`, `chains.rs`: exactly-once writes, and the reads that precede them.
@@ -35,6 +36,7 @@ mod followers;
 mod observers;
 mod obstacles;
 mod old_leases;
+pub(crate) mod one_step;
 mod overtaking;
 mod pending;
 mod promotion;
@@ -55,6 +57,7 @@ pub(crate) use observers::{CutOrder, CutReport, FREEZE_US_MAX, freeze_us, pulled
 pub(super) use old_leases::OldLease;
 pub(crate) use put_backs::put_back_op;
 pub(crate) use syncs::{SyncProgress, SyncRequest, SyncWait, note_syncs};
+pub(super) use transactions::Mirror;
 pub(crate) use transactions::{
     Delay, Holders, Locks, NEVER_RUNS, PATIENCE_US, leaves_outage, locks_of_step, settling_step,
 };
@@ -373,7 +376,7 @@ impl Primary {
     #[inline(always)]
     fn read_at_once(&mut self, cx: &mut Context<'_>, op: &Op<'_>, out: &mut Vec<u8>) -> bool {
         let Context { lane, replica, .. } = cx;
-        let &[_, key] = op.args else { return false };
+        let (&[_, key], start) = (op.args, out.len()) else { return false };
         if !self.pending.is_empty()
             || self.replies.holds_keys()
             || !self.followers.leased(lane)
@@ -381,6 +384,7 @@ impl Primary {
         {
             return false;
         }
+        lane.add_commit_age(op, replica.stamped_us, out, start);
         self.operations += 1;
         lane.stats.operations += 1;
         true
@@ -440,7 +444,10 @@ impl Primary {
         if let Some(executed) = self.answer_retry(cx, &mut asked) {
             return Ok(executed);
         }
-        if op.spec.flags.has(Flags::WRITE | Flags::DENYOOM) && !self.followers.has_capacity(cx.lane, op) {
+        if op.spec.flags.has(Flags::WRITE | Flags::DENYOOM)
+            && !self.followers.has_capacity(cx.lane, op)
+            && !cx.lane.is_admitted
+        {
             if !cx.lane.has_freed_memory {
                 return Ok(Executed::Full);
             }
@@ -487,6 +494,7 @@ impl Primary {
             return self.conclude_write(cx, asked, logged);
         }
         let Asked { op, reply_to, out, start, .. } = asked;
+        cx.lane.add_commit_age(op, cx.replica.stamped_us, out, start);
         if let Some(tag) = &op.exactly_once {
             self.unrecorded.keep(cx, op, tag, &out[start..]);
         }
@@ -585,6 +593,7 @@ impl Primary {
             Keyspace::new(&mut replica.shard, &mut lane.memory.arena, &mut replica.hlc, log, context);
         keys.mutation = lane.view.config.mutation;
         keys.eviction = lane.view.config.eviction;
+        keys.absences = Some(&mut lane.absences);
         keys.may_expire = !lane.view.is_read_only;
         keys.stream_block_len_max = lane.view.config.stream_block_len_max;
         if let Some(notifications) = &mut lane.notifications
@@ -633,6 +642,11 @@ impl Primary {
         }
         if let Some(blocked) = &mut self.blocked {
             log.hashes_since(log.count() - logged).for_each(|key| blocked.note_written(key));
+        }
+        if !lane.absences.is_empty() && !lane.view.config.mutation.is(Mutant::KeepAbsence) {
+            log.hashes_since(log.count() - logged)
+                .flatten()
+                .for_each(|key| lane.absences.note_written(key, replica.last));
         }
         let records = || log.records_since(log.count() - logged);
         replica.extend_backlog(&lane.view, &mut lane.observed, logged as u64, records);

@@ -19,7 +19,7 @@
 //! A read at a follower must also keep its order. `src/session/src/awaited.rs` keeps it behind the earlier commands
 //! of its connection, and `node/abandoned.rs` behind the writes that clients have given up.
 
-use super::primary::{Executed, OldLease, Pending, WHOLE_PARTITION, first_key, keyspace_context};
+use super::primary::{Executed, Mirror, OldLease, Pending, WHOLE_PARTITION, first_key, keyspace_context};
 use super::{Partition, Replica, Role};
 use crate::context::{LaneState, NodeView, move_reply};
 use crate::message::{Message, Use};
@@ -50,6 +50,7 @@ pub(super) struct Reader {
     givers: SmallVec<NodeId, 2>,
     /// Only reads create and fill this index, so writes do not pay for it.
     uncommitted: Option<Box<Uncommitted>>,
+    pub mirror: Mirror,
 }
 
 /// The keys of a follower's uncommitted records up to `indexed`.
@@ -199,14 +200,20 @@ impl Partition {
     }
 
     /// Begins or ends this node's reads as a follower, as the lane's table says.
-    pub(crate) fn update_reader(&mut self, lane: &LaneState) {
+    pub(crate) fn update_reader(&mut self, lane: &mut LaneState) {
         let (me, table) = (lane.view.me, &lane.view.table);
         let held: Option<&Assignment> =
             table.assignment(self.id).filter(|_| readers(table, self.id).any(|node| node == me));
         self.reader = held.filter(|_| lane.view.out_of_service.is_none()).map(|held| Reader {
             givers: held.ack_set().filter(|&node| node != me).collect(),
             uncommitted: None,
+            mirror: Mirror::default(),
         });
+        if let (Some(reader), Some(replica), Role::Follower { .. }) =
+            (&mut self.reader, &mut self.replica, &self.role)
+        {
+            reader.mirror.catch_up(lane, replica);
+        }
     }
 
     /// Whether this node is the primary, or a follower that may answer reads.
@@ -254,9 +261,8 @@ impl Partition {
         else {
             return None;
         };
-        // A distributed transaction replies before its participants have applied it.
-        if replica.transaction_entries(&lane.memory.arena) > 0 && !mutation.is(Mutant::ReplicaIgnoresPrepared)
-        {
+        reader.mirror.catch_up(lane, replica);
+        if reader.mirror.holds_up(op) && !mutation.is(Mutant::ReplicaIgnoresPrepared) {
             return None;
         }
 
@@ -294,6 +300,7 @@ impl Partition {
         if !is_plain && !run_read(replica, lane, (self.id, op), out) {
             return None;
         }
+        lane.add_commit_age(op, replica.stamped_us, out, start);
         lane.stats.operations += 1;
         lane.stats.replica_reads += 1;
         for (key, is_sample) in unreported {

@@ -85,6 +85,39 @@ impl StepId {
     }
 }
 
+/// Identifies the operations that the node sends for writes on several slots (`interface/spanning_writes.rs`). The id is a sink that no
+/// connection has, so those operations are routed, repeated and abandoned like those of a client.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) struct WriteId(u64);
+
+impl WriteId {
+    const FIRST_SINK: u64 = u64::MAX << 48;
+
+    pub(crate) fn new(number: u64) -> WriteId {
+        WriteId(WriteId::FIRST_SINK + number % (StepId::SINK - WriteId::FIRST_SINK))
+    }
+
+    /// The write that a reply [for the engine](is_for_engine) concerns, unless it answers a step.
+    pub(crate) fn of(request_id: RequestId) -> WriteId {
+        WriteId(request_id.sink)
+    }
+
+    pub(crate) fn sink(self) -> u64 {
+        self.0
+    }
+
+    /// The receiver of the reply to the write's operation with this number.
+    pub(crate) fn reply_to(self, number: u64) -> ReplyTo {
+        ReplyTo::Local(RequestId { sink: self.0, number })
+    }
+}
+
+/// Whether the engine itself handles a reply, which then has a [`StepId`] or a [`WriteId`].
+#[inline(always)]
+pub(crate) fn is_for_engine(request_id: RequestId) -> bool {
+    request_id.sink >= WriteId::FIRST_SINK
+}
+
 /// Selects the blocked operations (such as `BLPOP`) whose requesters are gone.
 #[derive(Clone, Debug)]
 pub(crate) enum Gone {

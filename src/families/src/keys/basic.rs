@@ -24,11 +24,13 @@ pub(crate) const SPECS: &[CommandSpec] = &[
         .with_key_use(KeyUse::DELETE)
         .with_keys(KeySpec::ALL)
         .with_route(COUNTED)
+        .divisible()
         .with_events(Events::Deleted),
     CommandSpec::key(G, "unlink", -2, Flags::WRITE.and(Flags::FAST), del, "4.0.0", "As DEL")
         .with_key_use(KeyUse::DELETE)
         .with_keys(KeySpec::ALL)
         .with_route(COUNTED)
+        .divisible()
         .with_events(Events::Deleted),
     CommandSpec::key(G, "exists", -2, READ, exists, "1.0.0", "Count how many of the named keys exist; a key that is named twice counts twice")
         .with_key_use(KeyUse::LOOK)

@@ -58,18 +58,22 @@ pub(crate) const SPECS: &[CommandSpec] = &[
     CommandSpec::key(G, "sscan", -3, READ.and(Flags::METERED), sscan, "2.8.0", "Read a set in batches; returns the next cursor, which is 0 at the end, and a batch")
         .with_work(estimates::SCAN_ELEMENTS),
     combine("sinter", READ, |e| reply_combined(e, Combination::Inter), "List the members that all the named sets share")
+        .with_flags(Flags::SELECTS)
         .with_work(estimates::INTERSECTION),
     combine("sunion", READ, |e| reply_combined(e, Combination::Union), "List the members that occur in any of the named sets")
         .with_work(estimates::UNION),
     combine("sdiff", READ, |e| reply_combined(e, Combination::Diff), "List the first set's members that none of the other sets has")
+        .with_flags(Flags::SELECTS)
         .with_work(estimates::DIFFERENCE),
     CommandSpec::key(G, "sintercard", -3, Flags::READONLY.and(Flags::METERED), sintercard, "7.0.0", "Count the members that all the named sets share, up to an optional limit")
+        .with_flags(Flags::SELECTS)
         .with_work(estimates::COUNTED_INTERSECTION)
         .with_keys(KeySpec::NONE.and(Movable::Counted(1)))
         .with_route(Route::Copies),
     store("sinterstore", |e| store_combined(e, Combination::Inter), "Replace the destination with the result of SINTER; returns its size")
         .with_key_use(KeyUse::OVERWRITE)
         .with_excerpts(excerpt::replaces_first)
+        .with_flags(Flags::SELECTS)
         .with_work(estimates::INTERSECTION)
         .with_events(Events::Stored("sinterstore")),
     store("sunionstore", |e| store_combined(e, Combination::Union), "Replace the destination with the result of SUNION; returns its size")
@@ -80,6 +84,7 @@ pub(crate) const SPECS: &[CommandSpec] = &[
     store("sdiffstore", |e| store_combined(e, Combination::Diff), "Replace the destination with the result of SDIFF; returns its size")
         .with_key_use(KeyUse::OVERWRITE)
         .with_excerpts(excerpt::replaces_first)
+        .with_flags(Flags::SELECTS)
         .with_work(estimates::DIFFERENCE)
         .with_events(Events::Stored("sdiffstore")),
 ];

@@ -23,10 +23,13 @@ pub(crate) const SPECS: &[CommandSpec] = &[
     read("zunion", |e| reply(e, Combination::Union), "6.2.0", "List the members that occur in any of the inputs; by default, a member's scores are added up")
         .with_work(estimates::UNION),
     read("zinter", |e| reply(e, Combination::Inter), "6.2.0", "List the members that all the inputs share; by default, a member's scores are added up")
+        .with_flags(Flags::SELECTS)
         .with_work(estimates::INTERSECTION),
     read("zdiff", |e| reply(e, Combination::Diff), "6.2.0", "List the first input's members that none of the other inputs has")
+        .with_flags(Flags::SELECTS)
         .with_work(estimates::DIFFERENCE),
     read("zintercard", intercard, "7.0.0", "Count the members that all the inputs share, up to an optional limit")
+        .with_flags(Flags::SELECTS)
         .with_work(estimates::COUNTED_INTERSECTION),
     write("zunionstore", |e| store_combined(e, Combination::Union), "2.0.0", "Replace the destination with the result of ZUNION; returns its size")
         .with_key_use(KeyUse::OVERWRITE)
@@ -36,11 +39,13 @@ pub(crate) const SPECS: &[CommandSpec] = &[
     write("zinterstore", |e| store_combined(e, Combination::Inter), "2.0.0", "Replace the destination with the result of ZINTER; returns its size")
         .with_key_use(KeyUse::OVERWRITE)
         .with_excerpts(excerpt::replaces_first)
+        .with_flags(Flags::SELECTS)
         .with_work(estimates::INTERSECTION)
         .with_events(Events::Stored("zinterstore")),
     write("zdiffstore", |e| store_combined(e, Combination::Diff), "6.2.0", "Replace the destination with the result of ZDIFF; returns its size")
         .with_key_use(KeyUse::OVERWRITE)
         .with_excerpts(excerpt::replaces_first)
+        .with_flags(Flags::SELECTS)
         .with_work(estimates::DIFFERENCE)
         .with_events(Events::Stored("zdiffstore")),
 ];

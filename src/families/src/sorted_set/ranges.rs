@@ -30,6 +30,7 @@ pub(crate) const SPECS: &[CommandSpec] = &[
     CommandSpec::key(G, "zrangestore", -5, Flags::WRITE.and(Flags::DENYOOM).and(Flags::METERED), zrangestore, "6.2.0", "Replace the destination with the members that ZRANGE selects; returns their number")
         .with_key_use(KeyUse::OVERWRITE)
         .with_excerpts(excerpt::replaces_first)
+        .with_flags(Flags::SELECTS)
         .with_work(Work::Custom(|e| e.selected(e.args[2], WRITE_STEPS, |set| range_len(set, &e.args[3..], Options::default(), true))))
         .with_keys(KeySpec::TWO)
         .with_changes(Changed::First)

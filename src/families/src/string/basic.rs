@@ -52,6 +52,7 @@ pub(crate) const SPECS: &[CommandSpec] = &[
         .with_key_use(KeyUse::OVERWRITE)
         .with_keys(KeySpec::PAIRS)
         .with_route(Route::PerKey(Gathering::AllOk))
+        .divisible()
         .with_events(Events::Custom(events::mset)),
     CommandSpec::key(G, "msetnx", -3, WRITE, msetnx, "1.0.1", "Write several strings unless any of their keys exists; returns 1 if all were written, or 0 if none was")
         .with_key_use(KeyUse::CREATE)

@@ -1,4 +1,4 @@
-//! Ringdove's own commands for versioned values and compare-and-swap: `RD.GETV`, `RD.GETWAIT`, `RD.VERSION`, `RD.SETV`, `RD.CAS` and
+//! Ringdove's own commands for versioned values and compare-and-swap: `RD.GETV`, `RD.GETWAIT`, `RD.VERSION`, `RD.WATCH`, `RD.SETV`, `RD.CAS` and
 //! `RD.GETSETNX`.
 //!
 //! Every value has a version, which is a reading of the partition's clock and grows with every write of the key. A
@@ -12,10 +12,12 @@ use ringdove_commands::command::{
     AwaitedKeys, CommandError, CommandSpec, Events, Execution, Flags, Gathering, Group, KeyUse, Misses,
     Route, Until, check_unguarded,
 };
+use ringdove_core::ids::{Level, Sequence};
 use ringdove_core::key::KeyRef;
 use ringdove_core::key_spec::KeySpec;
 use ringdove_core::number::parse_integer;
 use ringdove_core::timeout::{Timeout, parse_millis};
+use ringdove_core::token::FencingToken;
 use ringdove_store::Value;
 
 const READ: Flags = Flags::READONLY.and(Flags::FAST);
@@ -32,6 +34,12 @@ pub(crate) const SPECS: &[CommandSpec] = &[
         .with_key_use(KeyUse::LOOK)
         .with_keys(KeySpec::ALL)
         .with_route(Route::PerKey(Gathering::Concat))
+        .with_misses(Misses::Never),
+    CommandSpec::key(R, "rd.watch", -2, READ.and(Flags::AT_PRIMARY), watch, "0.6.0", "As RD.VERSION, but returns a negative number for a missing key, with which a transaction notices any write of that key. For internal use")
+        .with_key_use(KeyUse::LOOK)
+        .with_keys(KeySpec::ALL)
+        .with_route(Route::PerKey(Gathering::Concat))
+        .with_level(Level::WATCHED_ABSENCES, "RD.WATCH")
         .with_misses(Misses::Never),
     CommandSpec::key(R, "rd.getfenced", 2, READ.and(Flags::FENCED), basic::get, "0.1.0", "Read a string without relying on clocks: all replicas confirm the primary first"),
     CommandSpec::key(R, "rd.setv", -3, WRITE, setv, "0.1.0", "As SET, without GET and comparisons; returns the new version")
@@ -78,12 +86,34 @@ fn getwait(e: &mut Execution<'_, '_>) -> Result<(), CommandError> {
     Ok(())
 }
 
-/// Runs RD.VERSION, which WATCH uses to read the versions of its keys.
 fn version(e: &mut Execution<'_, '_>) -> Result<(), CommandError> {
     e.reply.array(e.args.len() - 1);
     for index in 1..e.args.len() {
         let version = e.keys.peek(e.key(index)).map_or(0, |view| view.version.0);
         e.reply.count(version);
+    }
+    Ok(())
+}
+
+/// Runs RD.WATCH, which WATCH uses to read the versions of its keys, and the negated numbers of their [absences](ringdove_core::absences).
+fn watch(e: &mut Execution<'_, '_>) -> Result<(), CommandError> {
+    let (token, logged): (FencingToken, usize) = (e.keys.context().token, e.keys.logged());
+    e.reply.array(e.args.len() - 1);
+    for index in 1..e.args.len() {
+        // This deletes the keys that have expired, before any absence begins.
+        e.keys.peek(e.key(index));
+    }
+    let next =
+        FencingToken { sequence: Sequence(token.sequence.0 + (e.keys.logged() - logged) as u64), ..token };
+    for index in 1..e.args.len() {
+        let (key, entropy) = (e.key(index), e.keys.next_entropy());
+        match (e.keys.look(key).map(|view| view.version), &mut e.keys.absences) {
+            (Some(version), _) => e.reply.count(version.0),
+            (None, Some(absences)) => {
+                e.reply.integer(-absences.watch(key.hash, next, entropy).0.cast_signed())
+            }
+            (None, None) => e.reply.count(0),
+        }
     }
     Ok(())
 }

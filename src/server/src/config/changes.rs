@@ -53,6 +53,7 @@ pub fn change_of(key: &str) -> Change {
         "sentinel_name" => Change::AtCluster("sentinel-name"),
         "resp_redirect" => Change::AtCluster("ringdove-redirect"),
         "local_keyspace" => Change::AtCluster("local-keyspace"),
+        "split_writes" => Change::AtCluster("split-writes"),
         "split_transactions" => Change::AtCluster("split-transactions"),
         "hold_level" => Change::AtNode(HOLD_LEVEL),
         _ => Change::Restart,

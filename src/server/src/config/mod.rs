@@ -189,6 +189,8 @@ pub struct NodeConfig {
     pub local_keyspace: bool,
     /// Whether transactions that span several slots run as pipelines, which is faster but not atomic.
     pub split_transactions: bool,
+    /// Whether `MSET`, `DEL`, `UNLINK`, `set_many` and `delete_many` write the keys of different slots one by one instead of atomically.
+    pub split_writes: bool,
     /// Whether this node answers reads from all its in-sync replicas, and not only where it is the primary.
     pub replica_reads: bool,
     /// Whether this node tells Redis clients of replicas, and may describe itself as one.
@@ -316,6 +318,7 @@ impl Default for NodeConfig {
             resp_redirect: false,
             local_keyspace: false,
             split_transactions: false,
+            split_writes: false,
             replica_reads: true,
             announce_replicas: false,
             keep_refused_clients: false,
@@ -522,6 +525,7 @@ impl NodeConfig {
             }),
             resp_redirect: given.resp_redirect.is_some_and(|on| on.0),
             local_keyspace: given.local_keyspace.is_some_and(|on| on.0),
+            split_writes: given.split_writes.is_some_and(|on| on.0),
             split_transactions: given.split_transactions.is_some_and(|on| on.0),
             replica_reads: given.replica_reads.is_none_or(|on| on.0),
             announce_replicas: given.announce_replicas.is_some_and(|on| on.0),

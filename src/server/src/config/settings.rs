@@ -425,6 +425,10 @@ settings! {
         #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true,
               default_missing_value = "true", help_heading = "Clients")]
         split_transactions: Switch,
+        /// Let MSET, DEL, UNLINK and their counterparts in Rust write the keys of different slots one by one, which is faster but not atomic
+        #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true,
+              default_missing_value = "true", help_heading = "Clients")]
+        split_writes: Switch,
         /// Answer reads from any in-sync replica on this node, instead of forwarding them to the primary. Such reads are
         /// never stale [default: true]
         #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true,

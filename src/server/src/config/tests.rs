@@ -159,6 +159,7 @@ fn every_setting_can_come_from_every_source() {
         ("resp-redirect", "true"),
         ("local-keyspace", "true"),
         ("split-transactions", "true"),
+        ("split-writes", "true"),
         ("replica-reads", "false"),
         ("announce-replicas", "true"),
         ("keep-refused-clients", "true"),
@@ -211,7 +212,9 @@ fn every_source_accepts_the_names_and_values_of_config_set() {
             "announce-mode" => ("standalone", "standalone"),
             "notify-keyspace-events" => ("Ex", "Ex"),
             "survival" => ("takeover", "takeover"),
-            "ringdove-redirect" | "local-keyspace" | "split-transactions" | "hold-level" => ("yes", "true"),
+            "ringdove-redirect" | "local-keyspace" | "split-transactions" | "split-writes" | "hold-level" => {
+                ("yes", "true")
+            }
             _ => ("1", "1"),
         };
         let expected = shown(&load(&[&format!("--{}={usual}", key.replace('_', "-"))], &[]).unwrap());

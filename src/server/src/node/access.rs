@@ -347,6 +347,20 @@ impl Backend for Access<'_> {
         submitted
     }
 
+    fn splits_writes(&self) -> bool {
+        self.summary().config().splits_writes
+    }
+
+    fn write_atomically(&mut self, op_id: OpId, op: Op<'_>, out: &mut Vec<u8>) -> Submitted {
+        let NodeGuard { locked, now, .. } = self.locks.get_mut().node();
+        let submitted = EngineSink { engine: &mut locked.engine, now: *now, sink: self.sink }
+            .write_atomically(op_id, op, out);
+        if self.orders_events {
+            self.collect_events();
+        }
+        submitted
+    }
+
     fn prefetch(&self, keys: &[(PartitionId, u64)], writes: bool) {
         let Some(lanes) = self.lanes_for_prefetch() else {
             return self.engine().view().prefetch(keys, writes);
@@ -476,6 +490,10 @@ impl Backend for Access<'_> {
 
     fn mono_us(&self) -> u64 {
         self.now.mono_us
+    }
+
+    fn fresh_us(&self) -> u64 {
+        self.locks.borrow().core.0.clock.mono_us()
     }
 
     fn hindered_until_us(&mut self, scope: Scope) -> u64 {

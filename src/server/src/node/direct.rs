@@ -16,12 +16,13 @@ use crate::handoff::{Cached, Padded};
 use parking_lot::{Mutex, MutexGuard};
 use ringdove_client::client::{Location, OpenedMaps};
 use ringdove_commands::command::{
-    CommandSpec, Flags, Gathering, InlineGather, Plan, Route, lookup, plan, resolve,
+    CommandSpec, Flags, Gather, PartRequest, Plan, Route, lookup, plan, resolve,
 };
 use ringdove_commands::op::{Op, ReplyBytes, Submitted};
+use ringdove_core::commit_age::{CommitAge, ReadStart};
 use ringdove_core::flow::{Charge, Holdings, Meter, cost_of};
 use ringdove_core::hashed_map::HashedMap;
-use ringdove_core::ids::{Incarnation, MapId, PartitionId, Slot};
+use ringdove_core::ids::{Incarnation, MapId};
 use ringdove_core::key::KeyRef;
 use ringdove_core::outcome::{OpOutcome, RequestId};
 use ringdove_core::pubsub::Delivery;
@@ -29,7 +30,6 @@ use ringdove_core::resp::Proto;
 use ringdove_core::time::Now;
 use ringdove_engine::interface::Summary;
 use ringdove_engine::lane::LaneId;
-use smallvec::SmallVec;
 use std::cell::Cell;
 use std::collections::HashMap;
 use std::fmt;
@@ -47,7 +47,7 @@ const SEATS: usize = 128;
 /// other values in these bits.
 const DIRECT: u64 = 0b01;
 const DIRECT_SHIFT: u32 = 62;
-/// The most keys of a read that is split into one operation per key. A larger read would occupy the caller's thread for
+/// The most keys of a read that is split into parts. A larger read would occupy the caller's thread for
 /// too long.
 const SPLIT_KEYS_MAX: usize = 256;
 const PROTO: Proto = Proto::Resp3;
@@ -276,13 +276,15 @@ impl Seat {
         let partition = match spec.route {
             Route::Key if spec.has_one_key() => spread.partition(args.get(1)?),
             Route::Key if spec.target_database(args).is_some() => return None,
-            Route::PerKey(gathering) if args.len() > 2 && !spec.is_write() && spec.shared_args() == 0 => {
-                self.read_per_key(spec, gathering, map, args, reading, out)?;
-                return Some(self.done(OpOutcome::Answered));
-            }
             Route::Key | Route::PerKey(_) | Route::Copies | Route::Streams => {
-                let Ok(Plan::One { partition, .. }) = plan(spec, args, PROTO, spread, 0) else { return None };
-                partition
+                match plan(spec, args, PROTO, spread, 0).ok()? {
+                    Plan::One { partition, .. } => partition,
+                    Plan::Gather(gather) if is_short_read(spec, args) => {
+                        self.read_in_parts(gather, map, reading, out)?;
+                        return Some(self.done(OpOutcome::Answered));
+                    }
+                    _ => return None,
+                }
             }
             _ => return None,
         };
@@ -334,53 +336,45 @@ impl Seat {
         reply
     }
 
-    /// Runs a read of several keys, such as MGET, as one operation per key. If any operation cannot reply at once, the
-    /// whole read is declined.
+    /// Runs a read of several slots, such as MGET. The whole read is declined if a part cannot reply at once, or if a transaction has
+    /// changed its keys meanwhile.
     #[inline(never)]
-    fn read_per_key(
+    fn read_in_parts(
         &mut self,
-        spec: &'static CommandSpec,
-        gathering: Gathering,
+        mut gather: Box<Gather>,
         map: MapId,
-        args: &[&[u8]],
         reading: Now,
         out: &mut Vec<u8>,
     ) -> Option<()> {
-        let (&name, keys) = args.split_first()?;
-        if spec.keys.step != 1 || keys.len() > SPLIT_KEYS_MAX {
-            return None;
-        }
-        let spread = self.summary.get().table().spread_of(map);
-        let slots: SmallVec<Slot, 16> = keys.iter().map(|key| spread.slot(key)).collect();
-        let count: u16 = spread.partitions;
-        let partitions = || slots.iter().map(|slot| slot.partition(count));
-        let is_served = |partition: PartitionId| {
-            self.summary.get().serving_lane(partition, spec.suits_replicas()).is_some()
-        };
-        if !partitions().all(is_served) {
-            return None;
-        }
-        // Keys of one slot are read atomically.
-        let is_atomic = slots.iter().all(|&slot| slot == slots[0]);
-        let mut run = |args: &[&[u8]], partition: PartitionId, out: &mut Vec<u8>| {
-            let submitted = self.submit(Op::new(spec, partition, map, PROTO, args), reading, out)?;
+        let (summary, spec) = (self.summary.get(), gather.spec());
+        gather
+            .upcoming_keys()
+            .all(|(id, _)| summary.serving_lane(id, spec.suits_replicas()).is_some())
+            .then_some(())?;
+        let split_read: Option<ReadStart> = Some(ReadStart::at(reading.mono_us));
+        loop {
+            let Some(PartRequest { index, partition, args, .. }) = gather.next_request() else { break };
+            let submitted =
+                self.submit(Op { split_read, ..Op::new(spec, partition, map, PROTO, &args) }, reading, out)?;
             if submitted.outcome().is_none() {
-                drop(self.await_reply(args));
+                drop(self.await_reply(&args));
             }
-            (submitted == Submitted::Done).then_some(())
-        };
-        if is_atomic {
-            return run(args, slots[0].partition(count), out);
+            (submitted == Submitted::Done && CommitAge::unwrap(out).is_none()).then_some(())?;
+            drop(args);
+            gather.on_reply(index, out);
+            out.clear();
         }
-        let mut gather = InlineGather::begin(gathering, keys.len(), PROTO, out);
-        for (&key, partition) in keys.iter().zip(partitions()) {
-            let at = out.len();
-            run(&[name, key], partition, out)?;
-            gather.take(at, out).then_some(())?;
-        }
-        gather.end(PROTO, out);
+        gather.write_reply(out);
         Some(())
     }
+}
+
+/// Whether a command is a read that is split by key, and would not occupy the caller's thread for long.
+fn is_short_read(spec: &CommandSpec, args: &[&[u8]]) -> bool {
+    matches!(spec.route, Route::PerKey(_))
+        && !spec.is_write()
+        && spec.shared_args() == 0
+        && args.len() <= SPLIT_KEYS_MAX + 1
 }
 
 #[cfg(test)]

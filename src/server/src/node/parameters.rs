@@ -36,6 +36,7 @@ fn values_of(config: &NodeConfig) -> Values {
     add("ringdove-redirect", &yes_or_no(config.resp_redirect));
     add("local-keyspace", &yes_or_no(config.local_keyspace));
     add("split-transactions", &yes_or_no(config.split_transactions));
+    add("split-writes", &yes_or_no(config.split_writes));
     add(PROTECTED_MODE, &yes_or_no(config.protected_mode));
     add(HOLD_LEVEL, &yes_or_no(config.hold_level));
     add("timeout", &config.idle_timeout.as_secs());
@@ -135,6 +136,7 @@ pub fn change_one(
         "ringdove-redirect" => config.resp_redirect = is_on()?,
         "local-keyspace" => config.local_keyspace = is_on()?,
         "split-transactions" => config.split_transactions = is_on()?,
+        "split-writes" => config.split_writes = is_on()?,
         "replicas" => {
             let replicas = copies()?;
             let cluster = &mut config.cluster;

@@ -388,6 +388,7 @@ fn engine_config(config: &NodeConfig, threads: usize) -> EngineConfig {
         mode: config.announce_mode,
         first_notifications: config.redis_parameters.notify_keyspace_events.0,
         stream_block_len_max: config.redis_parameters.stream_block_len_max(),
+        splits_writes: config.split_writes,
         is_exposed: config.is_resp_exposed(),
         has_secret: config.credentials.have_secret(),
         keeps_journal: config.data.is_some(),

@@ -4,8 +4,8 @@
 
 use super::user::{self, CallUser};
 use super::{
-    Command, Dispatch, FanOut, Followed, ScriptRequest, ScriptSender, is_cancellation, tags, wide_values_of,
-    work_of,
+    Command, Dispatch, FanOut, Followed, Reset, ScriptRequest, ScriptSender, is_cancellation, tags,
+    wide_values_of, work_of,
 };
 use crate::acl::{BlockedCommand, Guard, RunAs};
 use crate::awaited::Earlier;
@@ -13,8 +13,8 @@ use crate::backend::{Backend, ClientRequest, Oversight};
 use crate::catalog;
 use crate::host::OpId;
 use ringdove_commands::command::{
-    CommandError, CommandSpec, Flags, SUPERUSER, SessionOp, log_use, lookup, monitor_line, name_of_map,
-    resolve, wait_ms,
+    CommandError, CommandList, CommandSpec, Flags, SUPERUSER, SessionOp, log_use, lookup, monitor_line,
+    name_of_map, resolve, wait_ms,
 };
 use ringdove_commands::op::{Failure, Op, ReplyBytes, Submitted, append_error};
 use ringdove_core::clients::PauseMode;
@@ -66,6 +66,8 @@ pub struct Calls {
     /// index bits.
     fan_outs: HashedMap<(u64, FanOut)>,
     scripts: ScriptSender,
+    /// The scripts that have no reply, each with its map and its tag. One that lists the keys of all slots becomes a [`Reset`].
+    unanswered_scripts: HashedMap<(CommandList, MapId, Option<RequestTag>)>,
     /// Whether all reads go to the primaries.
     avoids_followers: bool,
     /// See [`Op::connected_us`].
@@ -302,10 +304,21 @@ impl Calls {
             earlier: may_use_replica.then_some(Earlier::NONE),
             connected_us,
             is_tentative: false,
+            is_behind_read: false,
         };
-        let (op_id, first) = (OpId(number), OpId(PART | self.fanned_out << INDEX_BITS));
+        let (op_id, first) = (OpId(number), self.next_first_part());
         let dispatch: Dispatch = match exactly_once {
             Some(_) if tags::is_split_by_groups(spec, args, backend.spread_of(map)) => Dispatch::Distributed,
+            _ if super::writes_atomically(&command, backend) => match exactly_once {
+                Some(_) => Dispatch::Distributed,
+                None => {
+                    return Ok(backend.write_atomically(
+                        op_id,
+                        Op::new(spec, PartitionId(0), map, PROTO, args),
+                        out,
+                    ));
+                }
+            },
             _ => super::begin(&command, first, backend, out)?,
         };
         let dispatch: Dispatch = match dispatch {
@@ -348,7 +361,7 @@ impl Calls {
             Dispatch::Script(slot) => {
                 let request =
                     ScriptRequest { op_id, slot, map, proto: PROTO, exactly_once, user: user.cloned() };
-                return self.scripts.send_script(request, spec, args, backend, out);
+                return self.submit_script(request, spec, call, backend, out);
             }
             Dispatch::Session(SessionOp::Publish(kind)) => {
                 return Ok(backend.publish(op_id, &super::publication(kind, args), out));
@@ -371,17 +384,63 @@ impl Calls {
             }
             Dispatch::Answered(outcome) => outcome,
             Dispatch::FanOut(fan_out) => {
-                self.fan_outs.insert(first.0 >> INDEX_BITS, (number, fan_out));
-                self.advance_fanned_out();
+                self.add_fan_out(number, fan_out);
                 return Ok(Submitted::Pending(0));
             }
         };
         Ok(Submitted::of(outcome))
     }
 
-    /// Chooses the operation IDs for the next split call. The counter wraps around after 2³¹ calls, when a blocking read
+    fn submit_script(
+        &mut self,
+        request: ScriptRequest,
+        spec: &CommandSpec,
+        &Call { number, map, args, .. }: &Call<'_>,
+        backend: &mut impl Backend,
+        out: &mut Vec<u8>,
+    ) -> Result<Submitted, CommandError> {
+        let (start, tag): (usize, Option<RequestTag>) = (out.len(), request.exactly_once);
+        let submitted: Submitted = self.scripts.send_script(request, spec, args, backend, out)?;
+        if submitted.outcome().is_none() && Reset::may_keep(args) {
+            let mut command = CommandList::default();
+            command.push(args);
+            self.unanswered_scripts.insert(number, (command, map, tag));
+        } else if out[start..].starts_with(b"-") {
+            return Ok(self.reset(number, (args, map, tag), backend, out, start).unwrap_or(submitted));
+        }
+        Ok(submitted)
+    }
+
+    /// Sends a script again if its reply, which is `out[start..]`, asks for that.
+    #[cold]
+    fn reset(
+        &mut self,
+        number: u64,
+        (args, map, tag): (&[&[u8]], MapId, Option<RequestTag>),
+        backend: &mut impl Backend,
+        out: &mut Vec<u8>,
+        start: usize,
+    ) -> Option<Submitted> {
+        let client = (self.user.as_ref().and_then(CallUser::restricted), None, tag);
+        let mut reset: FanOut =
+            Reset::of((args, map, PROTO), (&out[start..], self.next_first_part()), client, backend)?;
+        out.truncate(start);
+        let Some(outcome) = reset.start(backend, out) else {
+            self.add_fan_out(number, reset);
+            return Some(Submitted::Pending(0));
+        };
+        Some(Submitted::of(outcome))
+    }
+
+    /// The operation ID of the first part of the next split call.
+    fn next_first_part(&self) -> OpId {
+        OpId(PART | self.fanned_out << INDEX_BITS)
+    }
+
+    /// Keeps a split call, and chooses the operation IDs for the next one. The counter wraps around after 2³¹ calls, when a blocking read
     /// may still be in progress.
-    fn advance_fanned_out(&mut self) {
+    fn add_fan_out(&mut self, number: u64, fan_out: FanOut) {
+        self.fan_outs.insert(self.next_first_part().0 >> INDEX_BITS, (number, fan_out));
         const END: u64 = PART >> INDEX_BITS;
         self.fanned_out = (self.fanned_out + 1) % END;
         while self.fan_outs.contains_key(&(END | self.fanned_out)) {
@@ -409,11 +468,20 @@ impl Calls {
         backend: &mut impl Backend,
     ) -> Option<(u64, ReplyBytes)> {
         if operation & PART == 0 {
-            return match self.scripts.follow(OpId(operation), &reply, backend) {
-                Followed::Unchanged => Some((operation, reply)),
-                Followed::Pending => None,
-                Followed::Replied(reply) => Some((operation, reply)),
+            let reply: ReplyBytes = match self.scripts.follow(OpId(operation), &reply, backend) {
+                Followed::Unchanged => reply,
+                Followed::Pending => return None,
+                Followed::Replied(reply) => reply,
             };
+            if !self.unanswered_scripts.is_empty()
+                && let Some((command, map, tag)) = self.unanswered_scripts.remove(&operation)
+                && reply.starts_with(b"-")
+                && let (Some(args), mut out) = (command.next(&mut 0), reply.to_vec())
+                && let Some(submitted) = self.reset(operation, (&args, map, tag), backend, &mut out, 0)
+            {
+                return submitted.outcome().map(|outcome| (operation, ReplyBytes::of(outcome, out)));
+            }
+            return Some((operation, reply));
         }
         let of = operation >> INDEX_BITS;
         let (call, fan_out) = self.fan_outs.get_mut(&of)?;

@@ -16,6 +16,9 @@ use ringdove_core::outcome::OpOutcome;
 use ringdove_core::resp::{Proto, ReplyWriter};
 use ringdove_core::table::Table;
 
+/// The form with which a Rust client sends `set_many` and `delete_many`. It stands for [`Form::All`], and is refused if writes are split.
+const MANY: &[u8] = b"MANY";
+
 /// A distributed transaction that is being built or sent.
 #[derive(Debug)]
 pub(crate) struct Distributed {
@@ -107,7 +110,13 @@ pub(super) fn submit(
     backend: &mut impl Backend,
     out: &mut Vec<u8>,
 ) -> Submitted {
-    let request: Request<'_> = match parse(op.args, has_writer, backend.partition_table()) {
+    let is_split: bool = op.args.get(2) == Some(&MANY) && !super::has_atomic_writes(backend);
+    let parsed = if is_split {
+        Err(CommandError::Syntax)
+    } else {
+        parse(op.args, has_writer, backend.partition_table())
+    };
+    let request: Request<'_> = match parsed {
         Ok(request) => request,
         Err(error) => {
             ReplyWriter::new(out, op.proto).error(&error.to_string());
@@ -117,7 +126,8 @@ pub(super) fn submit(
     let ((map, partition), is_read) = (request.home(), !request.has_effects());
     let map: MapId = backend.partition_table().places.name_of(map);
     let spec: &'static CommandSpec = if is_read { READ_SPEC } else { SPEC };
-    let args: &[&[u8]] = &[&[spec.name.as_bytes()], &op.args[1..]].concat();
+    let form: &[u8] = if op.args[2] == MANY { Form::All.word() } else { op.args[2] };
+    let args: &[&[u8]] = &[&[spec.name.as_bytes(), op.args[1], form], &op.args[3..]].concat();
     let exactly_once = op.exactly_once.filter(|_| !is_read);
     backend.submit(op_id, Op { spec, partition, map, args, exactly_once, ..op }, out)
 }

@@ -4,7 +4,7 @@ use super::distributed::Distributed;
 use super::pop::Pop;
 use super::scatter::Scatter;
 use super::stream_read::StreamRead;
-use super::{Command, Dispatch, take_written};
+use super::{Command, Dispatch, Reset, take_written};
 use crate::acl::RunAs;
 use crate::awaited::Awaited;
 use crate::backend::Backend;
@@ -20,6 +20,7 @@ pub(crate) enum FanOut {
     Scatter(Scatter),
     StreamRead(Box<StreamRead>),
     Pop(Box<Pop>),
+    Reset(Box<Reset>),
     /// A single command that runs as a distributed transaction, with its operation ID.
     Distributed(Box<Distributed>, OpId),
 }
@@ -55,6 +56,7 @@ impl FanOut {
     pub(crate) fn start(&mut self, backend: &mut impl Backend, out: &mut Vec<u8>) -> Option<OpOutcome> {
         match self {
             FanOut::Pop(pop) => pop.advance(backend, out),
+            FanOut::Reset(reset) => reset.start(backend, out),
             FanOut::Distributed(transaction, op_id) => transaction.submit(*op_id, backend, out).outcome(),
             FanOut::Scatter(scatter) => scatter.advance(backend, out),
             FanOut::StreamRead(read) => read.advance(backend, out),
@@ -66,7 +68,7 @@ impl FanOut {
         match self {
             FanOut::Scatter(scatter) => scatter.has_more(),
             FanOut::StreamRead(read) => read.has_more(),
-            FanOut::Pop(_) | FanOut::Distributed(..) => true,
+            FanOut::Pop(_) | FanOut::Reset(_) | FanOut::Distributed(..) => true,
         }
     }
 
@@ -75,13 +77,18 @@ impl FanOut {
         match self {
             FanOut::Scatter(scatter) => scatter.gathered_bytes,
             FanOut::StreamRead(read) => read.reply_bytes,
-            FanOut::Pop(_) | FanOut::Distributed(..) => 0,
+            FanOut::Pop(_) | FanOut::Reset(_) | FanOut::Distributed(..) => 0,
         }
     }
 
     /// See [`Scatter::take_awaited`].
     pub(crate) fn take_awaited(&mut self) -> Option<Awaited> {
         if let FanOut::Scatter(scatter) = self { scatter.take_awaited() } else { None }
+    }
+
+    /// See [`Scatter::needs_claims`].
+    pub(crate) fn needs_claims(&self) -> bool {
+        matches!(self, FanOut::Scatter(scatter) if scatter.needs_claims())
     }
 
     /// Whether the command may block until a key is written.
@@ -94,7 +101,7 @@ impl FanOut {
         match self {
             FanOut::StreamRead(read) => read.give_up(),
             FanOut::Pop(pop) => pop.give_up(),
-            FanOut::Scatter(_) | FanOut::Distributed(..) => {}
+            FanOut::Scatter(_) | FanOut::Reset(_) | FanOut::Distributed(..) => {}
         }
     }
 
@@ -110,6 +117,7 @@ impl FanOut {
     ) -> Option<OpOutcome> {
         match self {
             FanOut::Scatter(scatter) => scatter.take(op_id, outcome, reply, backend, out),
+            FanOut::Reset(reset) => reset.take((op_id, outcome, reply), backend, out),
             FanOut::Pop(pop) => {
                 pop.take(op_id, outcome, reply, backend);
                 pop.advance(backend, out)

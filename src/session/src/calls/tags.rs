@@ -23,6 +23,12 @@ pub(super) fn for_groups(
     RequestTag { client: ClientId(tag.client.0.wrapping_add((counter + 1) << 32)), ..tag }
 }
 
+/// The tag of a script that is sent again as a reset. The script's partition, which coordinates the reset, remembers the refusal under
+/// the original tag.
+pub(super) fn for_reset(tag: RequestTag) -> RequestTag {
+    RequestTag { client: ClientId(tag.client.0.wrapping_add(1 << 56)), ..tag }
+}
+
 /// Whether a client takes a command such as DEL for one operation, although groups put its keys in several slots. The client may
 /// repeat such a command, so the command must not be split into parts, which have no tags.
 pub(super) fn is_split_by_groups(spec: &CommandSpec, args: &[&[u8]], spread: Spread<'_>) -> bool {

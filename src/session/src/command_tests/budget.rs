@@ -15,7 +15,7 @@ const UNMETERED: [(&str, &str); 4] = [
          flushdb hset hmset hsetnx hlen hexists hstrlen hdel hincrby hincrbyfloat httl hpttl hexpiretime hpexpiretime
          hsetex lpush rpush lpushx rpushx llen lset sadd srem sismember smismember scard smove zadd zincrby zrem zcard
          zscore zmscore zrank zrevrank zcount zlexcount geoadd geopos geodist geohash xadd xsetid xcfgset xidmprecord
-         xlen xdel xack xnack xgroup|create xgroup|setid xgroup|createconsumer rd.xlastid rd.xwait rd.version rd.setv
+         xlen xdel xack xnack xgroup|create xgroup|setid xgroup|createconsumer rd.xlastid rd.xwait rd.version rd.watch rd.setv
          rd.cas rd.lock rd.lockwait rd.extend rd.unlock rd.lockinfo rd.xrestore rd.limits rd.lwait rd.zwait rd.loaded
          rd.loadextend rd.loadcancel rd.idleuntil rd.maxmember bf.card bf.info",
     ),
@@ -269,7 +269,7 @@ fn the_limits_apply_in_scripts_and_across_slots() {
     let mut connection = node.connect();
     node.deferring = true;
     connection.receive(format!("MGET b{}\r\n", " a".repeat(1_000)).as_bytes(), &mut node);
-    assert_eq!(node.waiting.len(), 32);
+    assert_eq!(node.waiting.len(), 2);
     while !node.waiting.is_empty() {
         node.release(node.waiting.len() - 1, &mut connection);
     }

@@ -73,10 +73,11 @@ fn large_values_are_copied_once_and_within_a_limit() {
 
     node.deferring = true;
     connection.receive(b"SDIFF a b c\r\nSADD a x\r\n", &mut node);
-    // The SADD follows the requests for the values, none of which may be repeated after it.
-    assert_eq!(node.waiting.len(), 4);
-    (0..4).rev().for_each(|index| node.release(index, &mut connection));
-    assert!(node.waiting.is_empty());
+    // The read may be repeated, so the SADD waits for its end.
+    assert_eq!(node.waiting.len(), 3);
+    while !node.waiting.is_empty() {
+        node.release(node.waiting.len() - 1, &mut connection);
+    }
     assert_eq!(sent(&mut connection), format!("*1{short} :1"));
 }
 
@@ -85,9 +86,13 @@ fn with_copies() -> (TestNode, Connection) {
     let mut node = TestNode::new(16);
     add(&mut node, "a", 20);
     let mut connection = node.connect();
+    // The replies are short errors.
+    script_on(&mut node, &mut connection, "SET b text => +OK");
     node.deferring = true;
-    connection.receive(&b"SINTERCARD 2 a b\r\n".repeat(4), &mut node);
-    (0..4).for_each(|index| node.release(index, &mut connection));
+    connection.receive(&b"SUNION a b\r\n".repeat(4), &mut node);
+    while let Some(index) = node.waiting.iter().position(|(_, reply)| reply.len() > 1_000) {
+        node.release(index, &mut connection);
+    }
     (node, connection)
 }
 

@@ -28,9 +28,9 @@ fn a_script_uses_all_keys_of_its_group_and_no_others() {
     );
     script_on(&mut node, &mut connection, &lines);
     for call in [
-        "'keys', 'bull*'",
-        "'keys', 'rq:*'",
-        "'keys', 'bull:{*'",
+        "'keys', 'bull*') redis.call('set', 'bull:a', 1",
+        "'keys', 'rq:*') redis.call('set', 'bull:a', 1",
+        "'keys', 'bull:{*') redis.call('set', 'bull:a', 1",
         "'scan', 0",
         "'dbsize'",
         "'get', 'bull:{a}'",

@@ -21,7 +21,7 @@ const PROPORTIONAL_TO_ARGUMENTS: &str =
      llen lindex lset lmove rpoplpush blpop brpop blmove brpoplpush sadd srem sismember smismember scard smove zadd
      zincrby zrem zcard zscore zmscore zrank zrevrank zcount zlexcount bzpopmin bzpopmax geoadd geopos geodist geohash
      xsetid xcfgset xidmprecord xlen xdel xack xnack xclaim xgroup|create xgroup|setid xgroup|createconsumer rd.xlastid
-     rd.xwait rd.version rd.getv rd.getfenced rd.getsetnx rd.setv rd.cas rd.lock rd.lockwait rd.extend rd.unlock
+     rd.xwait rd.version rd.watch rd.getv rd.getfenced rd.getsetnx rd.setv rd.cas rd.lock rd.lockwait rd.extend rd.unlock
      rd.lockinfo rd.getwait rd.load rd.loaded rd.loadextend rd.loadcancel rd.limits rd.lwait rd.zwait bf.reserve bf.add
      bf.exists bf.card bf.info bf.debug bf.scandump rd.idleuntil rd.maxmember";
 

@@ -1,7 +1,9 @@
 //! Handles the replies of pending commands. Each reply moves to the output once the replies to all earlier commands
 //! have done so.
 
+use super::claims::Claims;
 use super::life::STALL_US;
+use super::scripts::LastScript;
 use super::watches::Watches;
 use super::{OpId, OpOutcome, PART_BITS, Pending, Pipeline, State};
 use crate::calls::Followed;
@@ -55,8 +57,11 @@ impl Pipeline {
         if reply.first() == Some(&b'-') || self.tentative.is_draining() {
             self.follow_withheld(number, reply);
         }
+        let is_sent_again: bool =
+            reply.first() == Some(&b'-') && LastScript::send_again(self, at, reply, host);
         let Some(pending) = self.pending.get_mut(at) else { return };
         match pending.state {
+            _ if is_sent_again => {}
             State::Waiting(bytes) => {
                 self.pending_bytes -= bytes;
                 self.store_reply(at, reply, host.now());
@@ -67,15 +72,19 @@ impl Pipeline {
             State::Ready(_) => {}
         }
         self.release_publications(host);
-        match self.watches.are_open() {
-            true => Watches::release(self, host),
-            false => self.start_waiting(0, host),
+        // While watches are open, a read may still wait in front of them.
+        while !self.watches.includes(self.first_pending()) && self.start_waiting(0, host) {
+            self.release_publications(host);
         }
+        if self.watches.are_open() {
+            Watches::release(self, host);
+        }
+        Claims::follow_reply(self);
     }
 
     /// Withdraws the pending command `number` if its `reply` has been withheld, and notes how long that reply is.
     #[cold]
-    fn follow_withheld(&mut self, number: u64, reply: &[u8]) {
+    pub(super) fn follow_withheld(&mut self, number: u64, reply: &[u8]) {
         if Withheld::decode(reply).is_some()
             && self.tentative.includes(number)
             && !self.tentative.is_withdrawn(number)
@@ -133,6 +142,7 @@ impl Pipeline {
         self.trim_prefixes();
         if self.pending.is_empty() {
             self.tentative.trim();
+            self.claims.clear();
         }
     }
 }

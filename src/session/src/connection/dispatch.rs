@@ -1,5 +1,6 @@
 //! Begins a decoded command: checks that the client may run it, and passes it to a partition or to the session.
 
+use super::claims::{Claims, Keys};
 use super::task::Task;
 use super::{Pipeline, State, op_id, stalls};
 use crate::answer::{Answer, Context, answer};
@@ -12,6 +13,7 @@ use crate::{Backend, Host, OpId};
 use ringdove_commands::command::{CommandError, CommandSpec, Flags, Route, SessionOp, log_use, resolve};
 use ringdove_commands::op::{Op, Submitted};
 use ringdove_core::ids::{PartitionId, Slot};
+use ringdove_core::key::KeyRef;
 use ringdove_core::mutants::Mutant;
 use ringdove_core::resp::{Limit, ProtocolError, ReplyWriter};
 
@@ -98,7 +100,7 @@ impl Pipeline {
             let info = &self.session.info;
             log_use(spec, args, &info.user, &info.remote, &format!("database {}", info.database));
         }
-        let direct = self.pending.is_empty();
+        let (direct, is_behind_read) = (self.pending.is_empty(), Claims::is_behind_read(self, spec, args));
         if direct {
             self.reply_of(self.read);
         }
@@ -116,10 +118,26 @@ impl Pipeline {
             earlier: self.session.info.tracking.is_none().then_some(earlier),
             connected_us: self.session.info.connected_at_us,
             is_tentative: self.tentative.is_beginning(),
+            is_behind_read,
         };
         let dispatch = match spec.flags.has(Flags::LISTING) && host.has_local_keyspace() {
             true => calls::begin_at_primaries(host.me(), &command, first, host.backend(), out)?,
-            false => calls::begin(&command, first, host.backend(), out)?,
+            false if !calls::writes_atomically(&command, host.backend()) => {
+                calls::begin(&command, first, host.backend(), out)?
+            }
+            // A client that tracks keys learns of its own writes from the reply to its own transaction.
+            false if self.session.info.tracking.is_some() => Dispatch::Distributed,
+            false => {
+                let op =
+                    Op { large: command.large, ..Op::new(spec, PartitionId(0), command.map, proto, args) };
+                let submitted: Submitted = host.backend().write_atomically(first, op, out);
+                let Some(outcome) = submitted.outcome() else {
+                    self.follow_in(&mut std::iter::empty(), None, submitted, wants_reply);
+                    Claims::add(self, spec, args);
+                    return Ok(());
+                };
+                Dispatch::Answered(outcome)
+            }
         };
         match dispatch {
             Dispatch::One { .. } if spec.flags.has(Flags::SCRIPT) => {
@@ -141,7 +159,8 @@ impl Pipeline {
             Dispatch::Answered(_) if direct => self.sent_directly(spec, before, wants_reply),
             Dispatch::Answered(_) => self.push_scratch(wants_reply),
             Dispatch::FanOut(mut fan_out) => {
-                let gathered = Submitted::Pending(fan_out.gathered_bytes());
+                let (gathered, needs_claims) =
+                    (Submitted::Pending(fan_out.gathered_bytes()), fan_out.needs_claims());
                 let spread = host.backend().spread_of(self.session.info.map);
                 let mut partitions = spec.keys.of(args).map(|key| Some(spread.partition(key)));
                 let partitions: &mut dyn Iterator<Item = Option<PartitionId>> = match fan_out.take_awaited() {
@@ -153,6 +172,9 @@ impl Pipeline {
                     None => &mut std::iter::once(None),
                 };
                 self.follow_in(partitions, Some(Task::FanOut(fan_out)), gathered, wants_reply);
+                if needs_claims {
+                    Claims::add(self, spec, args);
+                }
             }
         }
         if spec.flags.has(Flags::BLOCKING) {
@@ -238,6 +260,13 @@ impl Pipeline {
             Submitted::Pending(bytes) => {
                 self.pending_bytes += bytes;
                 self.push_for(State::Waiting(bytes), wants_reply, [Some(partition)]);
+                if let Some(pending) =
+                    self.pending.back_mut().filter(|_| key_hash.is_some() || spec.has_one_key())
+                {
+                    pending.keys = Keys::One(
+                        key_hash.unwrap_or_else(|| KeyRef::new(self.session.info.map, args[1]).hash),
+                    );
+                }
             }
             _ if direct => {
                 self.sent_directly(spec, before, wants_reply);
@@ -315,16 +344,7 @@ impl Pipeline {
             Answer::Watch => self.watch(args, wants_reply, host)?,
             Answer::Translate(op) => {
                 let (map, proto, first) = (self.session.info.map, self.session.proto(), op_id(self.next, 0));
-                let command = Command {
-                    spec,
-                    map,
-                    proto,
-                    large: Some(&self.large),
-                    args,
-                    earlier: None,
-                    connected_us: 0,
-                    is_tentative: false,
-                };
+                let command = Command { large: Some(&self.large), ..Command::new(spec, map, proto, args) };
                 let (translation, submitted) =
                     Translation::begin(op, &command, first, host, &mut self.scratch)?;
                 self.follow(Some(Task::Olric(translation)), submitted, wants_reply);

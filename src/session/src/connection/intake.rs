@@ -178,7 +178,7 @@ impl Connection {
         let Connection { decoder, input, pipeline, .. } = self;
         let (args, length) = (decoder.args(&input[at..]), input_bytes + decoder.large_bytes());
         let spec: Option<&'static CommandSpec> = args.first().and_then(|_| resolve(&args).ok());
-        if !pipeline.admits(length, spec, args.len()) || pipeline.holds_back(&args, host) {
+        if !pipeline.admits(length, spec, args.len()) || pipeline.holds_back(spec, &args, host) {
             describe_next(pipeline, &|| decoder.first_args(&input[at..], ARGS_MAX), 0, host.table());
             drop(args);
             decoder.rewind();
@@ -287,7 +287,7 @@ fn begin_batch(
         // The spare bytes do not allow for a command that reads many keys.
         let is_covered: bool = key.is_some() && pipeline.is_open_below(spare_bytes);
         if !(is_covered || pipeline.admits(command.end - start, command.spec, args.len()))
-            || pipeline.holds_back(args, host)
+            || pipeline.holds_back(command.spec, args, host)
         {
             describe_next(pipeline, &|| args.into(), 0, host.table());
             break;

@@ -1,5 +1,6 @@
 //! The part of a connection that serves CLIENT TRACKING, MONITOR and CLIENT PAUSE.
 
+use super::claims::Claims;
 use super::task::Task;
 use super::watches::Watches;
 use super::{Connection, Pipeline, op_id};
@@ -79,10 +80,16 @@ impl Pipeline {
     /// Whether a command has to stay in the input: until the node knows its users, until a pause ends, until earlier
     /// messages are published or earlier watches have replied, or for good because it would block on a connection that is being closed.
     #[inline(always)]
-    pub(super) fn holds_back(&mut self, args: &[&[u8]], host: &mut impl Host) -> bool {
+    pub(super) fn holds_back(
+        &mut self,
+        spec: Option<&'static CommandSpec>,
+        args: &[&[u8]],
+        host: &mut impl Host,
+    ) -> bool {
         (self.session.hooks.has(Hooks::GATES) && self.hold_at_gates(args, host))
             || self.awaits_publications(args)
             || (self.watches.are_open() && Watches::bar(self, args, host))
+            || Claims::bar(self, spec, args, host)
     }
 
     #[cold]

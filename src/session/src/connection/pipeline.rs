@@ -1,7 +1,9 @@
 //! The queue of a connection's commands, and the limits that decide whether another command may begin.
 
+use super::claims::{Claims, Keys};
 use super::publications::Publications;
 use super::refusals::Refusals;
+use super::scripts::LastScript;
 use super::stalls::Stalls;
 use super::task::{Running, Task};
 use super::tentative::TentativeReads;
@@ -78,6 +80,8 @@ pub(super) struct Pipeline {
     pub messages_after: u64,
     pub publications: Publications,
     pub watches: Watches,
+    pub claims: Claims,
+    pub last_script: LastScript,
     pub refusals: Refusals,
     pub stalls: Stalls,
     pub pops: Pops,
@@ -112,6 +116,7 @@ pub(super) struct Pending {
     pub prefix: PrefixRange,
     pub charge: Charge,
     pub scope: Scope,
+    pub keys: Keys,
 }
 
 #[derive(Debug)]
@@ -163,6 +168,7 @@ impl Pipeline {
             && !self.is_held
             && !self.publications.is_barring
             && !self.watches.is_barring
+            && self.claims.awaited.is_none()
             && self.turn_us < TURN_US
             && self.pending.len() < self.limits.pending_max
             && self.output_len() + self.pending_bytes < reply_bytes_max
@@ -305,8 +311,8 @@ impl Pipeline {
             // A reply that the node holds already is part of `pending_bytes`.
             (State::Waiting(1..), _) | (_, None) => self.meter.charge(cost_of(length)),
             (state, Some(spec)) => {
-                let is_split: bool =
-                    matches!(state, State::Task(running) if matches!(running.task, Task::FanOut(_)));
+                let is_split: bool = pending.keys == Keys::Claimed
+                    || matches!(state, State::Task(running) if matches!(running.task, Task::FanOut(_)));
                 let work =
                     Work { is_tentative: self.tentative.is_beginning(), ..work_of(spec, args, is_split) };
                 self.meter.charge_work(
@@ -432,6 +438,7 @@ impl Pipeline {
             prefix: PrefixRange::default(),
             charge: Charge::default(),
             scope: scope.unwrap_or(Scope::Several),
+            keys: Keys::Unknown,
         });
         self.next += 1;
     }

@@ -1,13 +1,57 @@
 //! Begins EVAL, EVALSHA and FCALL for a Redis client.
 
 use super::scopes::note_slot;
-use super::task::Task;
-use super::{Pipeline, op_id};
+use super::task::{Running, Task};
+use super::{Pipeline, State, op_id};
 use crate::Host;
-use crate::calls::ScriptRequest;
-use ringdove_commands::command::{CommandError, CommandSpec};
+use crate::calls::{Reset, ScriptRequest};
+use ringdove_commands::command::{CommandError, CommandList, CommandSpec};
 use ringdove_commands::op::Submitted;
 use ringdove_core::ids::Slot;
+
+/// The connection's last script that did not reply at once. If that script is refused because it lists the keys of all slots, it is sent
+/// again as a [`Reset`], unless a later command has begun and could have overtaken it.
+#[derive(Debug, Default)]
+pub(super) struct LastScript {
+    command: CommandList,
+    /// The connection's next number, and its count of commands, when the script had begun.
+    counts: (u64, u64),
+}
+
+/// The task for a script whose `reply` states a need. `number` is that of the script's command.
+#[cold]
+fn reset(
+    pipeline: &Pipeline,
+    args: &[&[u8]],
+    (number, reply): (u64, &[u8]),
+    host: &mut impl Host,
+) -> Option<Task> {
+    let (session, first) = (&pipeline.session, op_id(number, 0));
+    let client = (session.login.restricted.as_ref(), session.as_writer(host.me()), None);
+    Reset::of((args, session.info.map, session.proto()), (reply, first), client, host.backend())
+        .map(Task::FanOut)
+}
+
+impl LastScript {
+    /// Turns the command at `pending[at]` into a reset, if it is the last script and its `reply` asks for that.
+    #[cold]
+    pub fn send_again(pipeline: &mut Pipeline, at: usize, reply: &[u8], host: &mut impl Host) -> bool {
+        let Pipeline { last_script: LastScript { command, counts }, session, next, pending, .. } = &*pipeline;
+        let is_last: bool =
+            *counts == (*next, session.info.commands) && at + 1 == pending.len() && pipeline.split.is_none();
+        let task = command
+            .next(&mut 0)
+            .filter(|_| is_last)
+            .and_then(|args| reset(pipeline, &args, (next - 1, reply), host));
+        let Some(task) = task else { return false };
+        pipeline.last_script.counts = (0, 0);
+        let waiting = State::Task(Box::new(Running::waiting(task)));
+        if let State::Waiting(bytes) = std::mem::replace(&mut pipeline.pending[at].state, waiting) {
+            pipeline.pending_bytes -= bytes;
+        }
+        true
+    }
+}
 
 impl Pipeline {
     /// Describes the operation of the command that is about to begin.
@@ -47,7 +91,19 @@ impl Pipeline {
         }
         let request = self.script_request(slot);
         let submitted = self.scripts.send_script(request, spec, args, host.backend(), &mut self.scratch)?;
+        if self.scratch.starts_with(b"-")
+            && let Some(task) = reset(self, args, (self.next, &self.scratch), host)
+        {
+            self.scratch.clear();
+            self.begin_task(task, wants_reply, host);
+            return Ok(());
+        }
         self.follow_script(submitted, slot, wants_reply, host);
+        if submitted.outcome().is_none() && Reset::may_keep(args) {
+            self.last_script.command.clear();
+            self.last_script.command.push(args);
+            self.last_script.counts = (self.next, self.session.info.commands);
+        }
         Ok(())
     }
 }

@@ -3,12 +3,13 @@
 //! Operations on one partition keep their order because they take the same route, so most commands begin without waiting
 //! for each other. Any other command is a [`Task`], and [`Task::order`] decides what it waits for and what waits for it.
 //! Behind an unanswered WATCH or an unpublished message, only some commands begin; see [`Watches`] and [`super::publications`].
+//! [`super::claims`] orders the reads and writes on several slots.
 
 use super::blocked::Blocked;
 use super::exec::Exec;
 use super::stages::Stages;
 use super::watches::Watches;
-use super::{Pending, Pipeline, State, op_id};
+use super::{PART_BITS, Pending, Pipeline, State, op_id};
 use crate::backend::{Backend, ClusterRequest};
 use crate::calls::{FanOut, take_written};
 use crate::client::Walk;
@@ -67,7 +68,9 @@ impl Task {
     fn order(&self) -> Order {
         match self {
             // A distributed transaction reaches its partitions through its coordinator, not by the connection's routes.
-            Task::Stages(_) | Task::FanOut(FanOut::Distributed(..) | FanOut::Pop(_)) => Order::Alone,
+            Task::Stages(_) | Task::FanOut(FanOut::Distributed(..) | FanOut::Pop(_) | FanOut::Reset(_)) => {
+                Order::Alone
+            }
             Task::FanOut(fan_out) if !fan_out.has_more() => Order::Free,
             Task::Olric(translation) if !translation.has_later_steps => Order::Free,
             // The node has counted its own subscribers at once, so a later SUBSCRIBE cannot change the reply.
@@ -190,9 +193,7 @@ impl Pipeline {
         wants_reply: bool,
     ) {
         let Submitted::Pending(bytes) = progress else { return self.push_scratch(wants_reply) };
-        let running = |task: Task| {
-            Box::new(Running { task, bytes, blocked: None, has_started: true, is_overtaken: false })
-        };
+        let running = |task: Task| Box::new(Running { bytes, has_started: true, ..Running::waiting(task) });
         self.pending_bytes += bytes;
         self.push_for(task.map(running).map_or(State::Waiting(bytes), State::Task), wants_reply, partitions);
     }
@@ -208,6 +209,11 @@ impl Pipeline {
     ) -> Submitted {
         let progress: Submitted = match task {
             Task::Exec(exec) if self.tentative.is_cancelled() => exec.take(CANCELLED.to_vec(), out),
+            Task::FanOut(FanOut::Scatter(scatter)) => {
+                scatter.follow_earlier_reads(op_id.0 >> PART_BITS < self.claims.outdated_before);
+                scatter.is_followed = self.pending.len() > 1;
+                progress_of(scatter.advance(host.backend(), out))
+            }
             Task::FanOut(_) | Task::Stages(_) if self.tentative.is_cancelled() => {
                 out.extend_from_slice(CANCELLED);
                 Submitted::Failed(OpOutcome::NotRun(Unavailable::TryAgain))
@@ -236,6 +242,9 @@ impl Pipeline {
         match task {
             Task::Exclusive => out.extend_from_slice(reply),
             Task::FanOut(fan_out) => {
+                if let FanOut::Scatter(scatter) = fan_out {
+                    scatter.is_followed = at + 1 < self.pending.len();
+                }
                 let ended: Option<OpOutcome> = fan_out.take(op_id, outcome, reply, host.backend(), out);
                 if let FanOut::Pop(pop) = fan_out {
                     self.pops_from_first_key = !pop.has_missed;
@@ -285,17 +294,20 @@ impl Pipeline {
         Submitted::Done
     }
 
-    /// Starts `pending[at]`, if it is a task that has waited for earlier commands.
+    /// Starts `pending[at]`, if it is a task that has waited for earlier commands. Returns whether it was.
     #[inline]
-    pub(super) fn start_waiting(&mut self, at: usize, host: &mut impl Host) {
+    pub(super) fn start_waiting(&mut self, at: usize, host: &mut impl Host) -> bool {
         if let Some(Pending { state: State::Task(running), wants_reply, .. }) = self.pending.get_mut(at)
-            && !std::mem::replace(&mut running.has_started, true)
+            && (!std::mem::replace(&mut running.has_started, true)
+                || (at == 0 && running.awaits_earlier_reads()))
         {
             let (wants_reply, first) = (*wants_reply, op_id(self.first_pending() + at as u64, 0));
             self.advance_task(at, host, |pipeline, task, host, out| {
                 pipeline.start(task, first, wants_reply, host, out)
             });
+            return true;
         }
+        false
     }
 
     /// Lets the task of `pending[at]` take a step, and stores its reply if that ends the task.
@@ -320,6 +332,15 @@ impl Pipeline {
         } else if let Some((blocked, outcome)) = running.blocked.zip(progress.outcome()) {
             self.end_blocked(at, blocked, (outcome, reply), host);
         } else {
+            if let Task::FanOut(FanOut::Scatter(scatter)) = &running.task
+                && scatter.is_repeated()
+            {
+                self.claims.outdated_before = self.next;
+                let number: u64 = self.first_pending() + at as u64;
+                if !self.tentative.is_withdrawn(number) {
+                    self.follow_withheld(number, &reply);
+                }
+            }
             // The next such commands are charged for the values that they copy, which may be far longer than the reply.
             if let Task::FanOut(FanOut::Scatter(scatter)) = &running.task
                 && scatter.copies_values
@@ -334,6 +355,15 @@ impl Pipeline {
 }
 
 impl Running {
+    /// A task that starts once all earlier commands have replied.
+    pub(super) fn waiting(task: Task) -> Running {
+        Running { task, bytes: 0, blocked: None, has_started: false, is_overtaken: false }
+    }
+
+    fn awaits_earlier_reads(&self) -> bool {
+        matches!(&self.task, Task::FanOut(FanOut::Scatter(scatter)) if scatter.awaits_earlier_reads())
+    }
+
     /// Whether the command may wait for a key or a lock, or empties a map.
     pub(super) fn waits_for_key(&self) -> bool {
         self.blocked.is_some() || matches!(&self.task, Task::Olric(translation) if translation.runs_long())

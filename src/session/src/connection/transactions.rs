@@ -4,6 +4,7 @@
 //! the earlier commands have replied. A single command on several slots, such as RENAME, uses the task `FanOut`
 //! instead. Either task sends one operation to the coordinator (`calls/distributed.rs`).
 
+use super::claims::Claims;
 use super::exec::Exec;
 use super::stages::{Stages, header_len};
 use super::task::Task;
@@ -363,7 +364,9 @@ impl Pipeline {
             self.session.hooks.set(Hooks::CACHING, false);
             let mut after = *at;
             let Some(args) = commands.next(&mut after) else { return true };
-            if self.awaits_publications(&args) {
+            if self.awaits_publications(&args)
+                || (replies.is_none() && Claims::bar(self, resolve(&args).ok(), &args, host))
+            {
                 break;
             }
             *at = after;

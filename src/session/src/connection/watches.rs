@@ -17,8 +17,8 @@ use crate::{Backend, Host};
 use ringdove_commands::command::{CommandError, Route, SessionOp, resolve};
 use ringdove_commands::op::{Op, Submitted};
 use ringdove_core::hashed_map::HashedMap;
-use ringdove_core::ids::MapId;
-use ringdove_core::key::KeyRef;
+use ringdove_core::ids::Level;
+use ringdove_core::key::name_hash;
 use ringdove_core::resp::ReplyWriter;
 use std::ops::Range;
 
@@ -36,15 +36,17 @@ pub(super) struct Watches {
     pub is_barring: bool,
 }
 
-fn hash_of(key: &[u8]) -> u64 {
-    KeyRef::new(MapId(0), key).hash
-}
-
 impl Watches {
     /// Whether a WATCH has not replied yet, or a transaction that has waited for one has not been sent.
     #[inline(always)]
     pub fn are_open(&self) -> bool {
         !self.open.is_empty()
+    }
+
+    /// Whether [`Watches::release`] decides when the command with this number starts.
+    #[inline(always)]
+    pub fn includes(&self, number: u64) -> bool {
+        self.are_open() && number >= self.open.start
     }
 
     fn include(&mut self, number: u64) {
@@ -56,7 +58,7 @@ impl Watches {
         self.include(number);
         for args in transaction.each_command() {
             let Ok(spec) = resolve(&args) else { continue };
-            self.unsent_keys.extend(spec.keys.of(&args).map(|key| (hash_of(key), ())));
+            self.unsent_keys.extend(spec.keys.of(&args).map(|key| (name_hash(key), ())));
         }
     }
 
@@ -69,7 +71,7 @@ impl Watches {
             route if session.is_in_transaction() && !Session::runs_in_transaction(route) => true,
             Route::Session(SessionOp::Multi | SessionOp::Discard | SessionOp::Unwatch) => true,
             Route::Session(SessionOp::Watch) => {
-                !args[1..].iter().any(|key| watches.unsent_keys.contains_key(&hash_of(key)))
+                !args[1..].iter().any(|key| watches.unsent_keys.contains_key(&name_hash(key)))
             }
             Route::Session(SessionOp::Exec) => session.transaction.as_deref().is_some_and(|transaction| {
                 let names_its_keys = |args: &[&[u8]]| {
@@ -135,21 +137,13 @@ impl Pipeline {
         };
         let spread = self.spread(host);
         let (map, slot) = (spread.map, spread.slot(first));
-        let mut words: Vec<&[u8]> = vec![b"RD.VERSION"];
+        let mut words: Vec<&[u8]> =
+            vec![if host.table().level >= Level::WATCHED_ABSENCES { b"RD.WATCH" } else { b"RD.VERSION" }];
         words.extend(&keys);
         let (spec, proto, first) = (resolve(&words)?, self.session.proto(), op_id(self.next, 0));
         self.check_redirect(slot, spec, &words, host)?;
         self.session.watch(self.next, &keys, map, host.table())?;
-        let command = Command {
-            spec,
-            map,
-            proto,
-            large: None,
-            args: &words,
-            earlier: None,
-            connected_us: 0,
-            is_tentative: false,
-        };
+        let command = Command::new(spec, map, proto, &words);
         let task: Option<Task> = match calls::begin(&command, first, host.backend(), &mut self.scratch)? {
             Dispatch::FanOut(fan_out) => Some(Task::Watch(Some(fan_out))),
             Dispatch::One { partition, .. } => {

@@ -131,16 +131,7 @@ impl Translation {
         let (Some(words), Stage::Running(map)) = (self.work.give_up(&args), self.stage) else { return };
         let (args, mut reply) = (words.args(), Vec::new());
         let Ok(spec) = resolve(&args) else { return };
-        let command = Command {
-            spec,
-            map,
-            proto: REQUEST_PROTO,
-            large: None,
-            args: &args,
-            earlier: None,
-            connected_us: 0,
-            is_tentative: false,
-        };
+        let command = Command::new(spec, map, REQUEST_PROTO, &args);
         if let Ok(Dispatch::One { partition, .. }) = calls::begin(&command, DISCARDED, backend, &mut reply) {
             backend.submit(DISCARDED, Op::new(spec, partition, map, REQUEST_PROTO, &args), &mut reply);
         }
@@ -281,16 +272,7 @@ impl Translation {
         let args = words.args();
         let spec = resolve(&args)?;
         let op_id = OpId(self.first.0 + u64::from(self.request_count));
-        let command = Command {
-            spec,
-            map,
-            proto: REQUEST_PROTO,
-            large,
-            args: &args,
-            earlier: None,
-            connected_us: 0,
-            is_tentative: false,
-        };
+        let command = Command { large, ..Command::new(spec, map, REQUEST_PROTO, &args) };
         let partition = match self.work.partition() {
             Some(partition) => partition,
             None => match calls::begin(&command, op_id, backend, reply)? {

@@ -16,6 +16,7 @@
 //! - Users who lose their permissions while they are blocked (`users.rs`).
 //! - Workers that connect to a node in any state, and whose connections the node closes (`visits.rs`).
 //! - Pipelines, whose commands must keep their order (`pipelines.rs`).
+//! - Reads and writes of several slots, which must be atomic (`several_keys.rs`).
 //! - Pipelines in a database that is swapped with another one (`swaps.rs`).
 //! - Loads of missing keys, which writes overtake (`loads.rs`).
 //! - Clients that time out, close and send again (`timeouts.rs`).
@@ -50,6 +51,7 @@ mod pipelines;
 mod redis;
 mod requests;
 mod sessions;
+mod several_keys;
 mod single_writes;
 mod staged_hash;
 mod streams;
@@ -258,6 +260,7 @@ pub struct Workload {
     pub(crate) subscribers: subscribers::Subscribers,
     pub(crate) users: users::Users,
     pub(crate) visits: visits::Visits,
+    pub(crate) several_keys: several_keys::SeveralKeys,
     pub(crate) pipelines: pipelines::Pipelines,
     pub(crate) swaps: swaps::Swaps,
     pub(crate) loads: loads::Loads,
@@ -317,6 +320,7 @@ impl Workload {
             users: users::Users::new(seed, config.splits),
             visits: visits::Visits::new(seed),
             pipelines: pipelines::Pipelines::new(cluster, seed, config.splits),
+            several_keys: several_keys::SeveralKeys::new(cluster, seed, config.splits),
             swaps: swaps::Swaps::new(seed, config.swaps),
             loads: loads::Loads::new(seed, config.splits),
             timeouts: timeouts::Timeouts::new(seed),
@@ -348,11 +352,12 @@ impl Workload {
 
     /// The groups of clients that check replies in `step`. Each pair has the flag that lets a group begin new work, and the
     /// group's connections.
-    fn groups(&mut self) -> [(&mut bool, &mut Connections); 7] {
+    fn groups(&mut self) -> [(&mut bool, &mut Connections); 8] {
         [
             (&mut self.users.is_active, &mut self.users.connections),
             (&mut self.visits.is_active, &mut self.visits.connections),
             (&mut self.pipelines.is_active, &mut self.pipelines.connections),
+            (&mut self.several_keys.is_active, &mut self.several_keys.connections),
             (&mut self.swaps.is_active, &mut self.swaps.connections),
             (&mut self.loads.is_active, &mut self.loads.connections),
             (&mut self.timeouts.is_active, &mut self.timeouts.connections),

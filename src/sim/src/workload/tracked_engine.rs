@@ -82,6 +82,20 @@ impl Backend for TrackedEngine<'_> {
         self.note(request_id, submitted)
     }
 
+    fn splits_writes(&self) -> bool {
+        self.sink.splits_writes()
+    }
+
+    fn write_atomically(&mut self, op_id: OpId, op: Op<'_>, out: &mut Vec<u8>) -> Submitted {
+        let (id, start) = (RequestId { sink: self.sink.sink, number: op_id.0 }, out.len());
+        self.operations.note_kind(id, &op);
+        let submitted = self.sink.write_atomically(op_id, op, out);
+        if let Submitted::Failed(outcome) = submitted {
+            self.operations.note_error(id, ReplyBytes::of(outcome, out[start..].to_vec()));
+        }
+        self.note(op_id, submitted)
+    }
+
     fn publish(&mut self, request_id: OpId, publication: &Publication<'_>, out: &mut Vec<u8>) -> Submitted {
         let submitted = self.sink.publish(request_id, publication, out);
         self.note(request_id, submitted)

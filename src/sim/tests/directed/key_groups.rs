@@ -76,7 +76,11 @@ fn every_member_names_the_group_that_a_script_needs() {
     let mut cluster: Fixture = pair(EngineConfig::default());
     let node: NodeId = cluster.live()[0];
     assert!(cluster.call(node, "EVAL redis.call('get','shop:b') 1 shop:a").starts_with("-CROSSSLOT"));
-    assert!(cluster.call(node, "EVAL redis.call('keys','LIMITS:*') 0").starts_with("-CROSSSLOT"));
+    assert!(
+        cluster
+            .call(node, "EVAL redis.call('keys','LIMITS:*')redis.call('incr','LIMITS:n') 0")
+            .starts_with("-CROSSSLOT")
+    );
     for (prefix, bytes) in [("jobs:", 70_000), ("bull:", 70_000), ("small:", 10)] {
         let keys: [String; 3] = ["a", "b", "c"].map(|name| format!("{prefix}{name}"));
         keys.iter().for_each(|key| _ = cluster.call(node, &format!("SET {key} {}", "x".repeat(bytes))));
@@ -110,7 +114,7 @@ fn each_script_gets_one_report_with_a_group_that_helps_all_its_calls() {
         assert!(reply.starts_with("-CROSSSLOT"), "{script} {keys}: {reply}");
     };
     (0..40).for_each(|user| refused("redis.call('get',KEYS[1]..'x')", &format!("1 user{user}:cart")));
-    refused("redis.call('keys','asgi*')", "0");
+    refused("redis.call('keys','asgi*')redis.call('incr','asgi:n')", "0");
     refused("redis.call('get','shop:b')", "1 shop:a");
     // No further group would help these two scripts.
     refused("redis.call('get','bull:b')", "1 other");

@@ -161,11 +161,15 @@ fn clients_of_stalled_partitions_delay_no_other_partition() {
         let mut stage = stage();
         let (slow, near): (NodeId, NodeId) = (stage.primary, stage.outsider);
         let healthy: String = key_where("h", &|key| !stage.cluster.assignment_of(key).holds(slow));
+        // The client's node coordinates the MSET, and so misses the votes.
+        let own: String = stage.cluster.key_at(near, "own");
         let keys: Vec<String> =
             (0..60).map(|number| stage.cluster.key_at(slow, &format!("k{number}-"))).collect();
         stage.lose_replies();
-        let commands: String =
-            commands.replace("KEY ", "$ ").replace("HEALTHY", &healthy).replace("VALUE", &value);
+        let commands: String = commands
+            .replace("KEY ", "$ ")
+            .replace("HEALTHY", &format!("{{{own}}}$"))
+            .replace("VALUE", &value);
         let stalled: Vec<ConnectionId> =
             keys.iter().map(|key| stage.cluster.send(near, &commands.replace('$', key))).collect();
         stage.cluster.pass(700_000);

@@ -44,7 +44,11 @@ const SHAPES: &[(&str, [u64; 2], Client, &str)] = &[
     ("reads among writes",            [2, 2],     Shared, "10*[9*[GET @k#;] SET @w# v;]"),
     ("GET and EXPIRE",                [2, 2],     Shared, "40*[SET @s# <200>;] => 40*[GET @s#; EXPIRE @s# 900;]"),
     ("GET and INCR of one key",       [2, 2],     Shared, "20*[GET @n; INCR @n;]"),
-    ("MSET, MGET and DEL",            [5, 5],     Shared, "MSET 50*[@k# v] / MGET 50*[@k#] / DEL 50*[@k#]"),
+    ("MSET, MGET and DEL",            [8, 5],     Shared, "MSET 50*[@k# v] / MGET 50*[@k#] / DEL 50*[@k#]"),
+    ("one MSET",                      [3, 2],     Shared, "MSET 10*[k# v]"),
+    ("many MSETs and DELs",           [3, 2],     Shared, "20*[MSET a# v b# v c# v d# v e# v f# v; SET g# v; DEL h# i# j# k# l# m#;]"),
+    ("many MSETs of the same keys",   [6, 2],     Shared, "100*[MSET a v b v c v d v e v f v;]"),
+    ("MGETs of one key among writes", [2, 2],     Shared, "10*[MGET @s @s#; SET @k# v;]"),
     ("small reads after a large one", [2, 2],     Shared, "SET @page <500000> => GET @page / 200*[GET @k#;]"),
     ("SINTER and PFCOUNT",            [1, 1],     Shared, "10*[SADD @s# x; PFADD @h# x;] => 10*[SINTER @s @s#; PFCOUNT @h @h#;]"),
     ("SINTER among writes",           [2, 2],     Shared, "10*[SINTER @s @s#; SET @k# v;]"),
@@ -85,7 +89,7 @@ const SHAPES: &[(&str, [u64; 2], Client, &str)] = &[
     ("Rust: read and write",          [1, 1],     RustAtPrimary, "RD.GETV @k / SET @k v"),
     ("Rust: concurrent calls",        [2, 2],     RustAtPrimary, "20*[GET @n; INCR @n; EVAL LUA 1 @m;]"),
     ("Rust: forwarded calls",         [3, 3],     Rust,   "20*[GET @n; INCR @n; EVAL LUA 1 @m;]"),
-    ("Rust: MSET and MGET",           [3, 3],     Rust,   "MSET 20*[@k# v ^k# v] / MGET 20*[@k# ^k#]"),
+    ("Rust: MSET and MGET",           [7, 3],     Rust,   "MSET 20*[@k# v ^k# v] / MGET 20*[@k# ^k#]"),
 ];
 
 const ROUND_TRIP_US: u64 = 8_000;

@@ -40,7 +40,7 @@ pub(super) enum Kind {
 
 /// A key as the cluster has it.
 pub(super) struct Stored {
-    /// 0 if the key doesn't exist.
+    /// If the key doesn't exist, this is 0 or the number of a [watched absence](ringdove_core::absences).
     version: Version,
     /// `None` if the key doesn't exist.
     pub kind: Option<Kind>,
@@ -87,6 +87,24 @@ pub(super) struct Access {
 pub(super) struct Accesses(pub BTreeMap<Place, Access>);
 
 impl Stored {
+    /// Like [`Stored::fetch`]. If the key is missing, the commit also notices that it was created and deleted again.
+    pub async fn watch(caller: &impl Caller, place: &Place) -> Result<Stored, Error> {
+        loop {
+            let stored: Stored = Stored::fetch(caller, place).await?;
+            if stored.kind.is_some() {
+                return Ok(stored);
+            }
+            match caller.call(place.0, &[b"RD.WATCH", &place.1]).await.and_then(reply::single) {
+                Ok(Reply::Integer(number @ ..=0)) => {
+                    return Ok(Stored { version: Version(number.unsigned_abs()), ..stored });
+                }
+                Ok(_) => {}
+                Err(error) if error.needs_upgrade() => return Ok(stored),
+                Err(error) => return Err(error),
+            }
+        }
+    }
+
     pub async fn fetch(caller: &impl Caller, (map, key): &Place) -> Result<Stored, Error> {
         loop {
             match caller.call(*map, &[b"RD.GETV", key]).await.and_then(reply::pair) {

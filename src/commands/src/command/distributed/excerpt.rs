@@ -31,7 +31,7 @@ pub struct Excerpt<'a> {
 pub type Excerpts = for<'a> fn(args: &[&'a [u8]], index: usize) -> Option<Excerpt<'a>>;
 
 /// Shows whether a key exists, and its kind and expiry.
-const PRESENCE: Excerpt<'static> = Excerpt { ends: 1, member: None };
+pub(super) const PRESENCE: Excerpt<'static> = Excerpt { ends: 1, member: None };
 
 #[rustfmt::skip] // One row per line.
 pub(in crate::command) const SPECS: &[CommandSpec] = &[
@@ -78,7 +78,7 @@ pub fn last_member<'a>(args: &[&'a [u8]], _: usize) -> Option<Excerpt<'a>> {
 /// `RD.EXCERPT key ends [member]` replies with a record that creates the excerpt. As for `RD.RECORDS`, the reply is null
 /// if the key does not exist, and a number if the excerpt is too long.
 fn excerpt(e: &mut Execution<'_, '_>) -> Result<(), CommandError> {
-    let (key, ends) = (e.lent_key(), pop_count(e.args[2])?.max(1));
+    let (key, ends) = (e.lent_key(1), pop_count(e.args[2])?.max(1));
     let Some(view @ EntryView { map, key, value, expire_at_ms, version, .. }) = e.keys.peek(key) else {
         e.reply.null();
         return Ok(());

@@ -115,6 +115,7 @@ impl Plan {
                 itoa::Buffer::new().format(version.0).as_bytes(),
             );
         }
+        request.reset.write(&mut fragments[index_of(executor)].request);
         for (&key, excerpt) in &lent {
             fragments[index_of(request.partition_of(key))].lend(places, key, *excerpt, lent_bytes_max);
         }
@@ -259,7 +260,9 @@ fn lend<'a>(
         let Command { spec, args, keys, .. } = pieces[at].command.clone();
         for (index, key) in keys.into_iter().enumerate().filter(|&(_, key)| is_foreign(key)) {
             let Some(users) = users.remove(&key) else { continue };
-            lent.insert(key, if users.len() == 1 { (spec.excerpts)(args, index) } else { None });
+            let excerpt =
+                || request.reset.excerpt(spec, args, index).or_else(|| (spec.excerpts)(args, index));
+            lent.insert(key, if users.len() == 1 { excerpt() } else { None });
             let slot: Slot = request.spread_of(key.0).slot(key.1);
             for user in users.into_iter().chain(slot_users.remove(&(key.0, slot)).unwrap_or_default()) {
                 if std::mem::replace(&mut pieces[user].partition, executor) != executor {

@@ -2,9 +2,11 @@
 //!
 //! A transaction is the operation `RD.TX RUN form version user item…`. The form is `ALL` for the array reply of EXEC,
 //! and `ONE` for the reply of a single command. `version` and `user` apply to scripts, as in `RD.EVAL`. Each item begins
-//! with the number of its remaining words, and is `WATCH map key version`, `WRITER node connection` or `map command argument…`.
+//! with the number of its remaining words, and is `WATCH map key version`, `WRITER node connection`, `map command argument…`, or an
+//! item of a [reset](super::reset).
 //! A map is given by its logical id, which SWAPDB does not change.
 
+use super::reset::Reset;
 use super::{BYTES_MAX, too_large};
 use crate::command::error::CommandError;
 use crate::command::permissions::{
@@ -20,7 +22,7 @@ use ringdove_core::acl::User;
 use ringdove_core::clients::ConnectionId;
 use ringdove_core::database::DatabaseMaps;
 use ringdove_core::database::Spread;
-use ringdove_core::ids::{MapId, NodeId, PartitionId, Slot, TableVersion, Version};
+use ringdove_core::ids::{Level, MapId, NodeId, PartitionId, Slot, TableVersion, Version};
 use ringdove_core::key_groups::{KeyGroups, Misfit, common_group};
 use ringdove_core::number::parse_integer;
 use ringdove_core::table::Table;
@@ -73,7 +75,7 @@ pub struct RequestWriter {
     pub version: TableVersion,
     /// The user whose permissions limit the scripts; empty if the scripts may do everything.
     pub user: Vec<u8>,
-    items: CommandList,
+    pub(super) items: CommandList,
 }
 
 impl RequestWriter {
@@ -128,6 +130,7 @@ pub struct Request<'a> {
     pub(super) user: &'a [u8],
     pub(super) watched: Vec<(Key<'a>, Version)>,
     pub(super) commands: Vec<Command<'a>>,
+    pub(super) reset: Reset<'a>,
     pub(super) partitions: u16,
     groups: KeyGroups,
 }
@@ -173,6 +176,7 @@ impl<'a> Request<'a> {
             user,
             watched: Vec::new(),
             commands: Vec::new(),
+            reset: Reset::default(),
             partitions,
             groups: table.key_groups.clone(),
         };
@@ -195,10 +199,12 @@ impl<'a> Request<'a> {
                     request.writer =
                         Some(Writer { node: NodeId(id(node)?), connection: ConnectionId(id(connection)?) });
                 }
+                _ if table.level >= Level::SCRIPT_RESETS && request.reset.take(item) => {}
                 [map, _, ..] => request.commands.push(Command::new(map_of(map)?, &item[1..], table)?),
                 _ => return Err(CommandError::Syntax),
             }
         }
+        request.reset.declare(&mut request.commands)?;
         // A long argument that is repeated for many keys would make the fragments far larger than the request.
         let mut repeated_bytes: usize = 0;
         for Command { spec, args, keys, gathering, .. } in &mut request.commands {

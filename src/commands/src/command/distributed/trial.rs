@@ -1,11 +1,12 @@
 //! Runs a fragment of a distributed transaction on trial: the result has its replies and effects, and the partition is
 //! unchanged.
 
-use super::request::{Command, Request};
+use super::request::{Command, Key, Request};
 use super::{BYTES_MAX, too_large};
 use crate::command::error::CommandError;
 use crate::command::script::{CrossSlotScript, Environment, ScriptRun};
 use crate::command::spec::{Flags, Route};
+use crate::command::transaction::has_version;
 use crate::op::Op;
 use ringdove_core::ids::PartitionId;
 use ringdove_core::key::KeyRef;
@@ -117,7 +118,7 @@ impl Request<'_> {
         keys: &mut Keyspace<'_>,
     ) -> Result<Trial, TrialError> {
         for &((map, key), version) in &self.watched {
-            if keys.look(KeyRef::new(map, key)).map_or(0, |view| view.version.0) != version.0 {
+            if !has_version(keys, KeyRef::new(map, key), version) {
                 return Err(TrialError::Changed);
             }
         }
@@ -127,6 +128,7 @@ impl Request<'_> {
         }
         let mut run = ScriptRun::of_trial(limits.out_of_memory, self.user, env);
         run.monitor(limits.is_monitored);
+        run.provide(self.reset.listed());
         let is_tracked: bool = self.writer.is_some() && self.has_scripts();
         if is_tracked {
             run.collect_read_keys();
@@ -265,7 +267,8 @@ fn sets_expiry(effect: &Effect<'_>, known: &BTreeSet<u64>) -> bool {
 }
 
 /// Refuses a command on several slots if it needs a value that is too large to be lent. The limit thus applies to the
-/// executor's own values too, and does not depend on which partition is the executor.
+/// executor's own values too, and does not depend on which partition is the executor. The largest value of an intersection is exempt,
+/// because its partition becomes the executor.
 fn check_copied_bytes(
     command: &Command<'_>,
     spans_slots: bool,
@@ -276,8 +279,13 @@ fn check_copied_bytes(
         return Ok(());
     }
     let whole = command.keys.iter().enumerate().filter(|&(index, _)| (spec.excerpts)(args, index).is_none());
-    let mut values = whole.filter_map(|(_, &(map, key))| keys.look(KeyRef::new(map, key)));
-    if values.any(|view| view.value.content_len() > BYTES_MAX) { Err(too_large()) } else { Ok(()) }
+    let distinct: BTreeSet<Key<'_>> = whole.map(|(_, &key)| key).collect();
+    let values = distinct.into_iter().filter_map(|(map, key)| keys.look(KeyRef::new(map, key)));
+    let lengths = values.map(|view| view.value.content_len());
+    let (total, largest) =
+        lengths.fold((0, 0), |(total, largest), bytes| (total + bytes, bytes.max(largest)));
+    let copied_bytes: usize = if spec.flags.has(Flags::SELECTS) { total - largest } else { largest };
+    if copied_bytes > BYTES_MAX { Err(too_large()) } else { Ok(()) }
 }
 
 impl Trial {

@@ -2,29 +2,26 @@
 //! sub-commands, called *parts*, each for one partition. That node then combines the replies of the parts into one
 //! reply.
 
+mod groups;
 mod waves;
 
 use super::budget::{REPEATED_BYTES_MAX, Repeats};
-use super::cross_slot::{Copies, IN_FLIGHT_MAX};
+use super::cross_slot::{Copies, IN_FLIGHT_MAX, distinct_keys};
 use super::error::{CommandError, REPLY_BYTES_MAX};
 use super::scan::ScanArgs;
 use super::spec::{CommandSpec, Flags, Gathering, Route};
+use groups::Groups;
 use ringdove_core::database::Spread;
-use ringdove_core::hashed_map::HashedMap;
 use ringdove_core::ids::{MapId, PartitionId};
 use ringdove_core::number::parse_integer;
-use ringdove_core::resp::{Proto, ReplyWriter};
+use ringdove_core::resp::{Proto, ReplyWriter, reply_len};
 use smallvec::SmallVec;
-use std::collections::BTreeMap;
 use std::ops::Range;
 use waves::{Scan, Wave};
 use xxhash_rust::xxh3::xxh3_64;
 
-/// The maximum number of parts in progress.
+/// No further part is submitted while this many keys, or parts without keys, are in progress.
 const WINDOW: usize = 1_024;
-/// The maximum number of parts in progress that fetch the value of the same key. Without this limit, a short command
-/// could request gigabytes before the first reply shows how large the value is.
-const SAME_KEY_MAX: u32 = 16;
 /// The factor by which the waves of RANDOMKEY grow while they find no key.
 const WAVE_GROWTH: usize = 16;
 
@@ -37,6 +34,8 @@ pub struct PartRequest<'g> {
     pub spec: &'static CommandSpec,
     /// The partition at which the command runs.
     pub partition: PartitionId,
+    /// The number of the part's keys.
+    pub keys: usize,
     /// The command's name and arguments.
     pub args: SmallVec<&'g [u8], 8>,
 }
@@ -86,16 +85,20 @@ pub struct Gather {
     replied: u32,
     error: Option<Vec<u8>>,
     parts: Parts,
-    /// Measures the replies that are concatenated.
+    /// Measures the values that are concatenated.
     repeats: Repeats,
-    /// The number of parts for each key's hash, since the last time that no part was in progress.
-    fetching: HashedMap<u32>,
+    /// The keys of each part, for a command with keys.
+    groups: Groups,
+    /// The keys, or the parts without keys, that have been submitted since the last time that no part was in progress.
+    in_progress: usize,
 }
 
 #[derive(Debug)]
 enum Parts {
-    /// A fixed number of independent parts.
-    Fixed { total: u32, per_key: bool, aggregate: Aggregate },
+    /// One part for each group of keys.
+    OfKeys(Aggregate),
+    /// One part for each partition.
+    OfPartitions(Aggregate),
     /// The partitions are queried in waves (batches of concurrent requests) until one replies with a value.
     FirstValue { wave: Wave, value: Option<Vec<u8>> },
     /// The partitions are queried in waves until enough entries have been visited.
@@ -108,13 +111,12 @@ enum Parts {
 enum Aggregate {
     Sum(i64),
     AllOk,
-    /// Concatenated arrays. `entries` and `body` are the number and the encoding of the entries so far. `next_part` is
-    /// the next part to append, and `early` holds replies that arrived out of order.
+    /// Concatenated arrays. `entries` and `body` are the number and the encoding of the entries in the order of their arrival. `spans`
+    /// has the range in `body` for each key or partition.
     Concat {
         entries: usize,
         body: Vec<u8>,
-        next_part: u32,
-        early: BTreeMap<u32, Vec<u8>>,
+        spans: Vec<Range<usize>>,
     },
 }
 
@@ -146,21 +148,41 @@ impl Gather {
             error: None,
             parts,
             repeats: Repeats::default(),
-            fetching: HashedMap::default(),
+            groups: Groups::default(),
+            in_progress: 0,
         }
     }
 
-    /// Splits a command into one part per key.
+    /// Splits a write into one part per key, and a read into one part for each partition with keys. A transaction within a partition
+    /// therefore cannot run between the reads of two keys.
     pub(super) fn per_key(
         spec: &'static CommandSpec,
         gathering: Gathering,
         args: &[&[u8]],
         proto: Proto,
-        partition_count: u16,
+        spread: Spread<'_>,
     ) -> Gather {
-        let total = spec.keys.of(args).count() as u32;
-        let parts = Parts::Fixed { total, per_key: true, aggregate: Aggregate::of(gathering) };
-        Gather::new(spec, args, proto, partition_count, parts)
+        let mut gather = Gather::key_by_key(spec, gathering, args, proto, spread);
+        if !spec.is_write() {
+            gather.groups.join();
+        }
+        gather
+    }
+
+    fn key_by_key(
+        spec: &'static CommandSpec,
+        gathering: Gathering,
+        args: &[&[u8]],
+        proto: Proto,
+        spread: Spread<'_>,
+    ) -> Gather {
+        let keys =
+            (usize::from(spec.keys.first)..args.len() - spec.shared_args()).step_by(spec.keys.step.into());
+        let parts = Parts::OfKeys(Aggregate::of(gathering, keys.len()));
+        Gather {
+            groups: Groups::new(keys, args, spread),
+            ..Gather::new(spec, args, proto, spread.partitions, parts)
+        }
     }
 
     /// Splits a read into one part per key, which fetches the key's value.
@@ -168,9 +190,11 @@ impl Gather {
         spec: &'static CommandSpec,
         args: &[&[u8]],
         proto: Proto,
-        Spread { map, partitions, .. }: Spread<'_>,
+        spread: Spread<'_>,
     ) -> Gather {
-        Gather::new(spec, args, proto, partitions, Parts::Copies(Box::new(Copies::new(spec, args, map))))
+        let parts = Parts::Copies(Box::new(Copies::new(spread.map, false)));
+        let groups = Groups::new(distinct_keys(spec, args), args, spread);
+        Gather { groups, ..Gather::new(spec, args, proto, spread.partitions, parts) }
     }
 
     /// Takes over from `inline` when a part doesn't reply immediately. That part counts as submitted, and all earlier
@@ -180,23 +204,58 @@ impl Gather {
         spec: &'static CommandSpec,
         args: &[&[u8]],
         proto: Proto,
-        partition_count: u16,
+        spread: Spread<'_>,
         body: &[u8],
     ) -> Gather {
         let InlineGather { gathering, parts, sum, .. } = inline;
-        let mut gather = Gather::per_key(spec, gathering, args, proto, partition_count);
-        (gather.replied, gather.submitted) = (parts, parts + 1);
-        if let Parts::Fixed { aggregate, .. } = &mut gather.parts {
-            match aggregate {
-                Aggregate::Sum(so_far) => *so_far = sum,
-                Aggregate::AllOk => {}
-                Aggregate::Concat { entries, body: so_far, next_part, .. } => {
-                    (*entries, *next_part) = (parts as usize, parts);
-                    so_far.extend_from_slice(body);
-                }
+        let mut gather = Gather::key_by_key(spec, gathering, args, proto, spread);
+        (gather.replied, gather.submitted, gather.in_progress) = (parts, parts + 1, 1);
+        match &mut gather.parts {
+            Parts::OfKeys(Aggregate::Sum(so_far)) => *so_far = sum,
+            Parts::OfKeys(Aggregate::Concat { entries, body: so_far, spans }) => {
+                (*entries, spans[0]) = (parts as usize, 0..body.len());
+                so_far.extend_from_slice(body);
             }
+            _ => {}
         }
         gather
+    }
+
+    /// Makes a read of keys in `map` start from its first part, with one part for each partition. No part may be in progress. With
+    /// `only_small`, the read copies no [large value](Gather::lacks_large_value).
+    pub fn restart(&mut self, map: MapId, only_small: bool) {
+        (self.submitted, self.replied, self.repeats) = Default::default();
+        self.groups.join();
+        match (&mut self.parts, self.spec.route) {
+            (Parts::OfKeys(aggregate), Route::PerKey(how)) => {
+                *aggregate = Aggregate::of(how, self.groups.key_count())
+            }
+            (Parts::Copies(copies), _) => **copies = Copies::new(map, only_small),
+            _ => {}
+        }
+    }
+
+    /// Whether a read has no result, because it has left out a value that is not small.
+    pub fn lacks_large_value(&self) -> bool {
+        matches!(&self.parts, Parts::Copies(copies) if copies.lacks_large)
+    }
+
+    /// The keys of the parts that have not been submitted, with their partitions.
+    pub fn upcoming_keys(&self) -> impl Iterator<Item = (PartitionId, &[u8])> {
+        let groups = (self.submitted..self.groups.len()).map(|index| self.groups.get(index));
+        groups.flat_map(move |(partition, keys)| {
+            keys.map(move |at| (partition, &self.text[self.args[at].clone()]))
+        })
+    }
+
+    /// The command's row.
+    pub fn spec(&self) -> &'static CommandSpec {
+        self.spec
+    }
+
+    /// The command's name and arguments.
+    pub fn args(&self) -> Vec<&[u8]> {
+        self.args.iter().map(|arg| &self.text[arg.clone()]).collect()
     }
 
     /// Splits a command into one part per partition. SCAN and RANDOMKEY query the partitions in batches, and stop once
@@ -223,11 +282,7 @@ impl Gather {
                     Scan::begin(ScanArgs::parse(args)?, has_values, partitions.clone(), spread.partitions);
                 Parts::Scan { wave, scan: Box::new(scan) }
             }
-            _ => Parts::Fixed {
-                total: partitions.len() as u32,
-                per_key: false,
-                aggregate: Aggregate::of(gathering),
-            },
+            _ => Parts::OfPartitions(Aggregate::of(gathering, partitions.len())),
         };
         let mut gather = Gather::new(spec, args, proto, spread.partitions, parts);
         gather.partitions = partitions;
@@ -235,38 +290,26 @@ impl Gather {
     }
 
     /// The next part to run, if one can run now.
-    pub fn next_request(&mut self, spread: Spread<'_>) -> Option<PartRequest<'_>> {
+    pub fn next_request(&mut self) -> Option<PartRequest<'_>> {
         let index = self.submitted;
-        let in_flight = (self.submitted - self.replied) as usize;
-        let window = match &self.parts {
-            Parts::Copies(_) => IN_FLIGHT_MAX,
-            _ => WINDOW,
-        };
-        if in_flight >= window || self.error.is_some() || index >= self.submit_end() {
+        let window: usize = if matches!(self.parts, Parts::Copies(_)) { IN_FLIGHT_MAX } else { WINDOW };
+        if self.in_progress >= window || self.error.is_some() || index >= self.submit_end() {
             return None;
         }
-        if index >= SAME_KEY_MAX
-            && let Some(key) = self.fetched_key(index)
-        {
-            let count = self.fetching.entry(xxh3_64(&self.text[key])).or_default();
-            if *count == SAME_KEY_MAX {
-                return None;
-            }
-            *count += 1;
-        }
+        let (partition, keys) = self.groups.get(index);
         self.submitted += 1;
+        let key_count: usize = keys.len();
+        self.in_progress += key_count.max(1);
         let arg = |at: usize| &self.text[self.args[at].clone()];
         let (mut args, mut spec) = (SmallVec::new(), self.spec);
         let partition = match &mut self.parts {
-            Parts::Fixed { per_key: true, .. } => {
-                let step = usize::from(self.spec.keys.step);
-                let at = usize::from(self.spec.keys.first) + index as usize * step;
+            Parts::OfKeys(_) => {
                 args.push(arg(0));
-                args.extend((at..at + step).map(arg));
+                args.extend(keys.flat_map(|at| at..at + usize::from(self.spec.keys.step)).map(arg));
                 args.extend((self.args.len() - self.spec.shared_args()..self.args.len()).map(arg));
-                spread.partition(arg(at))
+                partition
             }
-            Parts::Fixed { per_key: false, .. } => {
+            Parts::OfPartitions(_) => {
                 args.extend((0..self.args.len()).map(arg));
                 PartitionId(self.partitions.start + index as u16)
             }
@@ -288,36 +331,31 @@ impl Gather {
             }
             Parts::Copies(copies) => {
                 spec = &super::cross_slot::SPECS[0];
-                let (key_at, bytes_max) = copies.key_and_limit(index);
-                args.extend([spec.name.as_bytes(), arg(key_at), bytes_max]);
-                spread.partition(arg(key_at))
+                args.push(spec.name.as_bytes());
+                args.extend(keys.map(arg));
+                args.push(copies.limit());
+                partition
             }
         };
-        Some(PartRequest { index, spec, partition, args })
+        Some(PartRequest { index, spec, partition, keys: key_count, args })
     }
 
-    /// The position in `text` of the key whose value a part fetches, if the command is a read such as MGET.
-    fn fetched_key(&self, index: u32) -> Option<Range<usize>> {
-        let Parts::Fixed { per_key: true, aggregate: Aggregate::Concat { .. }, .. } = self.parts else {
-            return None;
-        };
-        let (first, step) = (usize::from(self.spec.keys.first), usize::from(self.spec.keys.step));
-        self.args.get(first + index as usize * step).cloned()
-    }
-
-    /// Refuses a part's reply if it makes the combined reply too long. The part may still wait for earlier parts.
-    fn measure(&mut self, index: u32, reply: &[u8]) -> Result<(), CommandError> {
-        let Some(key) = self.fetched_key(index) else { return Ok(()) };
-        self.repeats.add_with(reply.len(), || xxh3_64(&self.text[key]))?;
-        if self.repeats.total_bytes() > REPLY_BYTES_MAX { Err(CommandError::ReplyTooLong) } else { Ok(()) }
+    /// Refuses the values of a part if the combined reply repeats too much with them.
+    fn measure(&mut self, index: u32) -> Result<(), CommandError> {
+        let Parts::OfKeys(Aggregate::Concat { spans, .. }) = &self.parts else { return Ok(()) };
+        let (text, first): (&[u8], usize) = (&self.text, self.spec.keys.first.into());
+        let mut keys = self.groups.get(index).1;
+        keys.try_for_each(|at| {
+            self.repeats.add_with(spans[at - first].len(), || xxh3_64(&text[self.args[at].clone()]))
+        })
     }
 
     /// The index after the last part that may be submitted now.
     fn submit_end(&self) -> u32 {
         match &self.parts {
-            Parts::Fixed { total, .. } => *total,
+            Parts::OfKeys(_) | Parts::Copies(_) => self.groups.len(),
+            Parts::OfPartitions(_) => self.partitions.len() as u32,
             Parts::FirstValue { wave, .. } | Parts::Scan { wave, .. } => wave.first + wave.len() as u32,
-            Parts::Copies(copies) => copies.parts(),
         }
     }
 
@@ -340,7 +378,7 @@ impl Gather {
     pub fn has_more(&self) -> bool {
         self.error.is_none() && self.submitted < self.submit_end()
             || match &self.parts {
-                Parts::Fixed { .. } | Parts::Copies(_) => false,
+                Parts::OfKeys(_) | Parts::OfPartitions(_) | Parts::Copies(_) => false,
                 Parts::FirstValue { wave, .. } => wave.len() < wave.left,
                 Parts::Scan { .. } => true,
             }
@@ -355,21 +393,29 @@ impl Gather {
             self.error.get_or_insert_with(|| reply.to_vec());
         }
         if self.error.is_none() {
-            let taken = self.measure(index, reply).and_then(|()| match &mut self.parts {
-                Parts::Fixed { aggregate, .. } => aggregate.take(index, reply),
+            let taken = match &mut self.parts {
+                Parts::OfKeys(aggregate) => {
+                    // Only commands with consecutive keys have an entry for each key.
+                    let first: usize = self.spec.keys.first.into();
+                    aggregate.take(self.groups.get(index).1.map(|at| at - first), reply)
+                }
+                Parts::OfPartitions(aggregate) => aggregate.take(std::iter::once(index as usize), reply),
                 Parts::FirstValue { wave, .. } | Parts::Scan { wave, .. } => {
                     let stored =
                         index.checked_sub(wave.first).and_then(|at| wave.replies.get_mut(at as usize));
                     stored.map(|stored| *stored = Some(reply.to_vec())).ok_or(CommandError::UnexpectedReply)
                 }
                 Parts::Copies(copies) => copies.take(reply),
-            });
-            self.error = taken.err().map(|error| format!("-{error}\r\n").into_bytes());
+            };
+            self.error = taken
+                .and_then(|()| self.measure(index))
+                .err()
+                .map(|error| format!("-{error}\r\n").into_bytes());
         }
         if self.replied < self.submitted {
             return Step::Wait;
         }
-        self.fetching.clear();
+        self.in_progress = 0;
         if self.error.is_none() && self.submitted >= self.submit_end() {
             self.end_wave();
         }
@@ -379,7 +425,7 @@ impl Gather {
     /// Evaluates a wave once all of its parts have replied, and prepares the next wave if one is needed.
     fn end_wave(&mut self) {
         match &mut self.parts {
-            Parts::Fixed { .. } | Parts::Copies(_) => {}
+            Parts::OfKeys(_) | Parts::OfPartitions(_) | Parts::Copies(_) => {}
             Parts::FirstValue { wave, value } => {
                 let is_value = |reply: &Vec<u8>| reply.first() == Some(&b'$') && !reply.starts_with(b"$-");
                 *value = wave.replies.iter().flatten().find(|reply| is_value(reply)).cloned();
@@ -403,7 +449,7 @@ impl Gather {
         if !copies.is_long(spec, &args) {
             return None;
         }
-        let mut copies = std::mem::replace(&mut **copies, Copies::new(spec, &args, MapId(0)));
+        let mut copies = std::mem::replace(&mut **copies, Copies::new(MapId(0), false));
         let (text, ranges) = (self.text.clone(), self.args.clone());
         Some(Box::new(move || {
             let (args, mut reply): (Vec<&[u8]>, _) =
@@ -421,12 +467,13 @@ impl Gather {
         }
         let mut writer = ReplyWriter::new(out, self.proto);
         match &mut self.parts {
-            Parts::Fixed { aggregate, .. } => match aggregate {
+            Parts::OfKeys(aggregate) | Parts::OfPartitions(aggregate) => match aggregate {
                 Aggregate::Sum(sum) => writer.integer(*sum),
                 Aggregate::AllOk => writer.ok(),
-                Aggregate::Concat { entries, body, .. } => {
+                Aggregate::Concat { entries, body, spans } => {
                     writer.array(*entries);
-                    writer.out.extend_from_slice(body);
+                    writer.out.reserve(body.len());
+                    spans.iter().for_each(|span| writer.out.extend_from_slice(&body[span.clone()]));
                 }
             },
             Parts::FirstValue { value: Some(value), .. } => writer.out.extend_from_slice(value),
@@ -509,16 +556,21 @@ impl InlineGather {
 }
 
 impl Aggregate {
-    fn of(gathering: Gathering) -> Aggregate {
+    /// Begins the result for this many keys or partitions.
+    fn of(gathering: Gathering, count: usize) -> Aggregate {
         match gathering {
             Gathering::Sum => Aggregate::Sum(0),
             Gathering::AllOk => Aggregate::AllOk,
-            _ => Aggregate::Concat { entries: 0, body: Vec::new(), next_part: 0, early: BTreeMap::new() },
+            _ => Aggregate::Concat { entries: 0, body: Vec::new(), spans: vec![0..0; count] },
         }
     }
 
-    /// Adds a part's reply to the combined result.
-    fn take(&mut self, index: u32, reply: &[u8]) -> Result<(), CommandError> {
+    /// Adds the reply for the keys, or the one partition, with these indices.
+    fn take(
+        &mut self,
+        indices: impl ExactSizeIterator<Item = usize>,
+        reply: &[u8],
+    ) -> Result<(), CommandError> {
         match self {
             Aggregate::Sum(sum) => match number_of(reply, b':') {
                 Some((number, b"")) => *sum = sum.saturating_add(number),
@@ -526,32 +578,24 @@ impl Aggregate {
             },
             Aggregate::AllOk if reply == b"+OK\r\n" => {}
             Aggregate::AllOk => return Err(CommandError::UnexpectedReply),
-            Aggregate::Concat { entries, body, next_part, early } => {
-                if index != *next_part {
-                    early.insert(index, reply.to_vec());
-                    return Ok(());
+            Aggregate::Concat { entries, body, spans } => {
+                let (count, rest) = number_of(reply, b'*').ok_or(CommandError::UnexpectedReply)?;
+                if body.len() + rest.len() > REPLY_BYTES_MAX {
+                    return Err(CommandError::ReplyTooLong);
                 }
-                append(entries, body, reply)?;
-                *next_part += 1;
-                while let Some(reply) = early.remove(next_part) {
-                    append(entries, body, &reply)?;
-                    *next_part += 1;
+                *entries += usize::try_from(count).map_err(|_| CommandError::UnexpectedReply)?;
+                let (mut start, len): (usize, usize) = (body.len(), indices.len());
+                body.extend_from_slice(rest);
+                for (position, index) in indices.enumerate() {
+                    let bytes =
+                        if position + 1 < len { reply_len(&body[start..]) } else { Some(body.len() - start) };
+                    spans[index] = start..start + bytes.ok_or(CommandError::UnexpectedReply)?;
+                    start = spans[index].end;
                 }
             }
         }
         Ok(())
     }
-}
-
-/// Appends an array reply's entries.
-fn append(entries: &mut usize, body: &mut Vec<u8>, reply: &[u8]) -> Result<(), CommandError> {
-    let (count, rest) = number_of(reply, b'*').ok_or(CommandError::UnexpectedReply)?;
-    if body.len() + rest.len() > REPLY_BYTES_MAX {
-        return Err(CommandError::ReplyTooLong);
-    }
-    *entries += usize::try_from(count).map_err(|_| CommandError::UnexpectedReply)?;
-    body.extend_from_slice(rest);
-    Ok(())
 }
 
 /// Parses a RESP line that consists of the type byte `kind` and a number. Returns the number and the bytes after the

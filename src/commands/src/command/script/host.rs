@@ -3,6 +3,7 @@
 use super::reach::{CrossSlotScript, Reach, catchable_text, has_catchable_text};
 use super::read_keys::ReadKeys;
 use crate::command::ServerMode;
+use crate::command::distributed::reset::{self, Listed};
 use crate::command::error::CommandError;
 use crate::command::info::write_static_info;
 use crate::command::number::database;
@@ -15,7 +16,8 @@ use crate::command::table::resolve;
 use crate::command::transaction::{WRITTEN_BYTES_MAX, run_part};
 use crate::command::work::Stored;
 use ringdove_core::acl::User;
-use ringdove_core::ids::MapId;
+use ringdove_core::ids::{Level, MapId};
+use ringdove_core::mutants::Mutant;
 use ringdove_core::pubsub::{Census, Kind, OwnedPublication, Publication};
 use ringdove_core::resp::{Proto, ReplyWriter};
 use ringdove_script::{Host, Refused};
@@ -32,6 +34,8 @@ const PUBLICATION_OVERHEAD_BYTES: usize = 128;
 #[derive(Debug, Default)]
 pub(super) struct OperationState {
     pub reach: Reach,
+    /// The keys that the client's node has listed for the script.
+    pub listed: Option<Box<Listed>>,
     /// The last refusal that the running script has received as a Lua error. It undoes the operation unless the script catches it.
     pub raised: Option<CommandError>,
     /// The report of the first such refusal.
@@ -229,6 +233,11 @@ impl ScriptHost<'_, '_> {
         args: &[&[u8]],
         reply: &mut ReplyWriter<'_>,
     ) -> Result<(), CallError> {
+        if let Some(listed) = &self.operation.listed
+            && listed.answer(spec, args, (self.keys, self.script.map), reply)
+        {
+            return Ok(());
+        }
         self.check_keys(spec, args).map_err(CallError::Abort)?;
         if spec.flags.has(Flags::DENYOOM) {
             if let Some(error) = self.operation.out_of_memory.as_ref().filter(|_| !self.script.ignores_memory)
@@ -264,7 +273,18 @@ impl ScriptHost<'_, '_> {
         if self.operation.is_trial && spec.target_database(args).is_some() && spread.partitions > 1 {
             return Err(self.operation.reach.other_databases(&name()));
         }
-        self.operation.reach.check(spec, args, spread)
+        let OperationState { reach, listed, is_trial, .. } = &mut *self.operation;
+        let only_deletes: bool = !self.keys.mutation.is(Mutant::CommitAnyReset);
+        let checked: Result<(), CommandError> = match listed.as_deref() {
+            Some(listed) => reach.check_reset((spec, args), spread, (listed, only_deletes)),
+            None => reach.check(spec, args, spread, None),
+        };
+        match checked {
+            Err(CommandError::Text(error)) if self.keys.context().level >= Level::SCRIPT_RESETS => {
+                Err(CommandError::Text(reset::name_pattern(error, spec, args, *is_trial && listed.is_none())))
+            }
+            checked => checked,
+        }
     }
 
     /// Queues a message until the commit. The reply is the present number of subscribers.

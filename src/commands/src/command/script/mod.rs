@@ -13,7 +13,7 @@ mod reach;
 mod read_keys;
 mod run;
 
-pub use operation::{ScriptCall, ScriptHeader, redirected_slot};
+pub use operation::{ScriptCall, ScriptHeader, redirected_slot, script_slot};
 pub use operation::{required_version, wrapped_command};
 pub use reach::CrossSlotScript;
 pub use run::{Environment, ScriptRun, Slice};

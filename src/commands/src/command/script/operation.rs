@@ -110,6 +110,11 @@ pub(super) fn slot_of(args: &[&[u8]]) -> Result<Option<Slot>, CommandError> {
     if args[SLOT_AT] == ANY_SLOT { Ok(None) } else { slot_argument(args).map(Some) }
 }
 
+/// The only slot whose keys an operation on a sharded database can use, if it is an `RD.EVAL` with a slot.
+pub fn script_slot(spec: &CommandSpec, args: &[&[u8]]) -> Option<Slot> {
+    spec.flags.has(crate::command::Flags::SCRIPT).then(|| slot_of(args).ok()?)?
+}
+
 /// The version of the partition table that a primary needs for an `RD.EVAL` operation.
 pub fn required_version(args: &[&[u8]]) -> TableVersion {
     let version = parse_integer(args[VERSION_AT]).and_then(|version| u64::try_from(version).ok());

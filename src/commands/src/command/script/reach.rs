@@ -1,6 +1,7 @@
 //! Decides which keys of a sharded database a script can reach, and describes the refusal of any other key.
 
 use super::operation::redirection;
+use crate::command::distributed::reset::Listed;
 use crate::command::error::CommandError;
 use crate::command::scan::listed_prefix;
 use crate::command::spec::{CommandSpec, Route};
@@ -64,6 +65,7 @@ impl Reach {
         spec: &CommandSpec,
         args: &[&[u8]],
         spread: Spread<'_>,
+        listed: Option<&Listed>,
     ) -> Result<(), CommandError> {
         if spread.together().is_some() && self.declared.is_none() {
             return Ok(());
@@ -92,11 +94,27 @@ impl Reach {
             }
             match spread.slot(key) {
                 slot if Some(slot) == self.slot => self.note(key),
+                _ if let Some(checked) = listed.and_then(|listed| listed.check_key(spec, key)) => checked?,
                 slot if may_move => return Err(redirection(slot)),
                 _ => self.refused.push(key.into()),
             }
         }
         self.refused.first().map_or(Ok(()), |key| Err(unreachable_key(key, self.declared.is_some())))
+    }
+
+    /// Like [`Reach::check`], for a script with listed keys, which `only_deletes` those. A group would have to contain their patterns too.
+    pub fn check_reset(
+        &mut self,
+        (spec, args): (&CommandSpec, &[&[u8]]),
+        spread: Spread<'_>,
+        (listed, only_deletes): (&Listed, bool),
+    ) -> Result<(), CommandError> {
+        self.refused = spec.keys.of(args).take(1).map(Box::from).collect();
+        let checked: Result<(), CommandError> =
+            if only_deletes { listed.check_write(spec, args) } else { Ok(()) };
+        checked
+            .and_then(|()| self.check(spec, args, spread, Some(listed)))
+            .inspect_err(|_| self.refused.extend(listed.prefixes().map(Box::from)))
     }
 
     /// Refuses a command that reaches other databases, which no group would change.

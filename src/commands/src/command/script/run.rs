@@ -6,6 +6,7 @@ use super::operation::{ScriptCall, redirected_slot, restricted_user, slot_of, us
 use super::reach::{CrossSlotScript, Reach};
 use super::read_keys::ReadKeys;
 use crate::command::ServerMode;
+use crate::command::distributed::reset::Listed;
 use crate::command::error::CommandError;
 use crate::command::number::database;
 use crate::command::spec::{CommandSpec, Flags, Route, SessionOp};
@@ -126,6 +127,11 @@ impl ScriptRun {
         run.operation.is_trial = true;
         run.operation.census = env.census.clone();
         run
+    }
+
+    /// Answers the script's calls of `KEYS` with these lists.
+    pub(in crate::command) fn provide(&mut self, listed: Option<Listed>) {
+        self.operation.listed = listed.map(Box::new);
     }
 
     /// The size of the messages that the scripts have published, in bytes.

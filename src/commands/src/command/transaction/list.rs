@@ -27,6 +27,13 @@ impl CommandList {
         }
     }
 
+    /// Removes all commands, and keeps the memory.
+    pub fn clear(&mut self) {
+        self.text.clear();
+        self.ends.clear();
+        self.commands = 0;
+    }
+
     /// How many commands there are.
     pub fn len(&self) -> usize {
         self.commands

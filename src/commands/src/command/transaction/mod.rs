@@ -261,6 +261,16 @@ pub(super) fn expected_version(word: &[u8], map: MapId) -> Result<Version, Comma
     Ok(u64::try_from(version).ok().filter(|_| is_comparable).map_or(NO_VERSION, Version))
 }
 
+/// Whether a key has the `expected` version, or is still missing. Version 0 stands for any absence, and not only for a
+/// [watched](ringdove_core::absences) one.
+pub(super) fn has_version(keys: &Keyspace<'_>, key: KeyRef<'_>, expected: Version) -> bool {
+    let absence = || keys.absences.as_ref()?.number_of(key.hash, keys.context().token);
+    match keys.look(key) {
+        Some(view) => view.version == expected,
+        None => expected == Version(0) || absence() == Some(expected),
+    }
+}
+
 /// Whether the version of any watched key differs from the expected one.
 pub(super) fn has_changed(
     watched: Words<'_>,
@@ -270,9 +280,11 @@ pub(super) fn has_changed(
     let counted = keys.lookups_and_hits();
     for pair in watched.as_chunks::<2>().0 {
         let expected: Version = expected_version(pair[1], map)?;
-        let version = keys.peek(KeyRef::new(map, pair[0])).map_or(0, |view| view.version.0);
+        let key = KeyRef::new(map, pair[0]);
+        // This deletes the key if it has expired.
+        keys.peek(key);
         keys.set_lookups_and_hits(counted);
-        if expected.0 != version {
+        if !has_version(keys, key, expected) {
             return Ok(true);
         }
     }

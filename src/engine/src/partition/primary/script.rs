@@ -19,7 +19,8 @@ use super::{Asked, Context, Executed, Primary};
 use crate::context::{Activity, LaneState, ScriptInProgress};
 use crate::partition::{Partition, Role};
 use crate::waiting::{Parked, ReplyTo, WaitReason};
-use ringdove_commands::command::{Environment, Flags, ScriptRun, Slice, required_version};
+use ringdove_commands::command::distributed::reset::is_provisional;
+use ringdove_commands::command::{Environment, Flags, ScriptRun, Slice, required_version, wrapped_command};
 use ringdove_commands::op::OwnedOp;
 use ringdove_core::ids::Sequence;
 use ringdove_core::mutants::Mutant;
@@ -356,7 +357,10 @@ impl Primary {
         cx.lane.stats.misses += lookups - hits;
         let has_ended: bool = matches!(slice, Slice::Done | Slice::Aborted);
         if has_ended && let Some(refused) = script.run.take_cross_slot() {
-            cx.lane.note_cross_slot(refused);
+            // The client's node sends such a script again, unless it is part of a transaction.
+            if !is_provisional(&refused.error) || wrapped_command(op.args)[0] == b"EXEC" {
+                cx.lane.note_cross_slot(refused);
+            }
         }
         if cx.lane.view.reported.writes && has_ended {
             // This report precedes that of the script's writes, which may invalidate the same keys.

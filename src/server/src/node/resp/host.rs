@@ -165,6 +165,7 @@ impl NodeInfo for RespHost<'_> {
         visit("availability-zone", self.zone().unwrap_or_default());
         visit("local-keyspace", yes_or_no(self.has_local_keyspace()));
         visit("split-transactions", yes_or_no(self.splits_transactions()));
+        visit("split-writes", yes_or_no(config.splits_writes));
         let settings = self.cluster_settings();
         visit("replicas", &settings.replicas.to_string());
         visit("min-copies", &settings.min_copies.to_string());

@@ -46,7 +46,7 @@ impl RespServer {
                 let machine_bytes = || engine.machine_bytes.or_else(crate::process::memory_max);
                 engine.machine_bytes = config.has_default_memory_limit().then(machine_bytes).flatten();
             }
-            engine.mode = config.announce_mode;
+            (engine.mode, engine.splits_writes) = (config.announce_mode, config.split_writes);
             engine.stream_block_len_max = config.redis_parameters.stream_block_len_max();
         });
         if config.hold_level != engine.config().holds_level {

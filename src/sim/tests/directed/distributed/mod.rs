@@ -1,5 +1,6 @@
 //! Tests transactions and commands on keys of several partitions.
 
+mod absences;
 mod contention;
 mod differential;
 mod edges;
@@ -10,6 +11,9 @@ mod lock_waits;
 mod locks;
 mod order;
 mod pops;
+mod resets;
+mod spanning_writes;
+mod split_reads;
 
 use ringdove_core::ids::{NodeId, PartitionId};
 use ringdove_core::mutants::Mutation;

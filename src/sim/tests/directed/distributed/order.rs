@@ -69,6 +69,8 @@ fn reads_of_several_slots_watches_and_messages_keep_their_order_across_a_failove
     for hops in sample(4, 1..13) {
         let mut stage = Stage::new(1, Mutation::default());
         let entry: NodeId = stage.a.primary;
+        // A failover would abort a transaction that watches a missing key.
+        assert_eq!(stage.ask("SET {$b}1 0"), "+OK");
         stage.cluster.ask(entry, "SUBSCRIBE news");
         let client: ConnectionId = stage.cluster.send(entry, pipeline);
         stage.cluster.pass(hops * HOP_US);

@@ -12,6 +12,7 @@
 
 use super::locks::Held;
 use super::step::{TransactionId, encode, encode_before};
+use crate::context::NodeView;
 use crate::partition::Replica;
 use crate::partition::primary::Context;
 use ringdove_commands::command::LastFlushes;
@@ -91,10 +92,20 @@ pub(super) fn encode_prepared(locks: &LockSet<'_>, lends: bool, changes: &Change
     encode_before(&(keys, locks.is_whole, &changes.notices), &changes.records)
 }
 
-fn held_of(value: &[u8], now_us: u64) -> Option<Held> {
+/// The transaction of a prepared entry with this key; `None` for any other entry.
+pub(super) fn prepared_id(key: &[u8]) -> Option<TransactionId> {
+    postcard::from_bytes(key.strip_prefix(&[Kind::Prepared as u8])?).ok()
+}
+
+/// The transaction and the locks of an entry; `None` unless it is a prepared one.
+pub(super) fn locks_in(key: &[u8], value: &[u8], view: &NodeView) -> Option<(TransactionId, Held)> {
+    Some((prepared_id(key)?, held_of(value, view)?))
+}
+
+fn held_of(value: &[u8], view: &NodeView) -> Option<Held> {
     let (mut locks, changes) = decode_prepared(value)?;
     let lends: bool = locks.keys.pop_if(|key| *key == LENDS_NOTHING).is_none();
-    Some(Held::new(&locks, decode_changes(changes).1, lends, now_us))
+    Some(Held::new(&locks, decode_changes(changes).1, lends, view))
 }
 
 /// Returns the locks and the encoded changes of a prepared transaction.
@@ -185,7 +196,7 @@ pub(super) fn read_all(cx: &mut Context<'_>) -> Vec<(TransactionId, Entry)> {
         let ((kind, id), value) =
             (postcard::from_bytes::<(u8, _)>(view.key).ok()?, view.value.whole_string()?);
         Some(match kind == Kind::Prepared as u8 {
-            true => (id, Entry::Prepared(held_of(value, cx.lane.view.now.mono_us)?)),
+            true => (id, Entry::Prepared(held_of(value, &cx.lane.view)?)),
             false => (id, Entry::Decided(decode_decided(value)?)),
         })
     };

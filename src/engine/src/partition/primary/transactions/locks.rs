@@ -1,5 +1,5 @@
-//! The locks of the transactions that a partition has prepared. Only the primary has them, and a new primary rebuilds
-//! them from the prepared entries.
+//! The locks of the transactions that a partition has prepared. A new primary rebuilds them from the prepared
+//! entries, and so does a follower that answers reads (`mirror.rs`).
 //!
 //! A lock covers the keys of one name in all maps of the partition. A command such as MOVE therefore cannot reach a locked
 //! key in another database. Every lock holds writes up. A lock holds reads up only if its transaction may change the keys.
@@ -9,14 +9,16 @@
 
 use super::Rank;
 use super::step::TransactionId;
+use crate::context::{LaneState, NodeView};
 use crate::partition::{Partition, Role};
 use crate::waiting::{StepId, WaitReason};
 use ringdove_commands::command::distributed::{LockSet, Writer};
 use ringdove_commands::op::Op;
 use ringdove_core::hashed_map::HashedMap;
-use ringdove_core::ids::MapId;
-use ringdove_core::key::KeyRef;
+use ringdove_core::ids::{MapId, Slot};
+use ringdove_core::key::{KeyRef, name_hash};
 use ringdove_core::notifications::Notice;
+use ringdove_core::random::next_random;
 use ringdove_store::record;
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
@@ -24,8 +26,8 @@ use std::ops::Range;
 /// The locks of one transaction.
 #[derive(Debug, Default)]
 pub(super) struct Held {
-    /// The hash of each key's name, and the [`KeyRef::hash`] of the key in its map.
-    keys: Vec<(u64, u64)>,
+    /// The hash of each key's name, the [`KeyRef::hash`] of the key in its map, and its slot.
+    keys: Vec<(u64, u64, Slot)>,
     is_whole: bool,
     /// The maps of the named keys.
     maps: BTreeSet<MapId>,
@@ -51,21 +53,24 @@ pub(super) struct Held {
     pub is_stuck: bool,
 }
 
-/// The hash by which the keys of one name are locked in all maps.
-pub(super) fn name_hash(key: &[u8]) -> u64 {
-    KeyRef::new(MapId(0), key).hash
+/// Stands among the hashes of names for any key of a slot.
+fn slot_hash(slot: Slot) -> u64 {
+    next_random(&mut slot.0.into())
 }
 
 impl Held {
     /// The locks on `set`, for a transaction whose commit applies `records`.
-    pub fn new(set: &LockSet<'_>, records: &[u8], lends: bool, now_us: u64) -> Held {
+    pub fn new(set: &LockSet<'_>, records: &[u8], lends: bool, view: &NodeView) -> Held {
         let may_change: bool = lends || !records.is_empty();
         // A script may have changed keys that it has not named.
         let unnamed = record::effects(records).take_while(|_| set.is_whole);
         let all =
             set.keys.iter().copied().chain(unnamed.filter_map(|effect| Some((effect.map(), effect.key()?))));
-        let (maps, keys) = all.map(|(map, key)| (map, (name_hash(key), KeyRef::new(map, key).hash))).unzip();
-        let (since_us, ask_at_us) = (now_us, now_us + super::AGAIN_US);
+        let describe = |map: MapId, key: &[u8]| {
+            (name_hash(key), KeyRef::new(map, key).hash, view.table.spread_of(map).slot(key))
+        };
+        let (maps, keys) = all.map(|(map, key)| (map, describe(map, key))).unzip();
+        let (since_us, ask_at_us) = (view.now.mono_us, view.now.mono_us + super::AGAIN_US);
         Held { keys, is_whole: set.is_whole, maps, may_change, since_us, ask_at_us, ..Held::default() }
     }
 
@@ -76,20 +81,33 @@ impl Held {
 
     /// Whether one of the locks is on a key whose name `is_wanted`.
     pub fn meets(&self, is_wanted: impl Fn(&u64) -> bool) -> bool {
-        self.is_whole || self.keys.iter().any(|(name, _)| is_wanted(name))
+        self.is_whole || self.keys.iter().any(|(name, ..)| is_wanted(name))
     }
 
     /// The [`KeyRef::hash`] of each locked key, or only `None` if all keys are locked.
     pub fn hashes(&self) -> impl Iterator<Item = Option<u64>> {
-        let named = self.keys.iter().filter(|_| !self.is_whole).map(|&(_, hash)| Some(hash));
+        let named = self.keys.iter().filter(|_| !self.is_whole).map(|&(_, hash, _)| Some(hash));
         named.chain(self.is_whole.then_some(None))
+    }
+
+    /// [Stamps](crate::context::Stamps) the keys of a transaction that the replica has applied.
+    pub fn stamp(&self, lane: &mut LaneState) {
+        if self.may_change {
+            // If the whole partition is locked, the keys include those that a script has changed without naming them.
+            lane.stamps.add(&lane.view, self.keys.iter().map(|&(name, ..)| name));
+        }
+    }
+
+    /// The hashes of the locked names and of their slots.
+    fn names(&self) -> impl Iterator<Item = u64> {
+        self.keys.iter().flat_map(|&(name, _, slot)| [name, slot_hash(slot)])
     }
 }
 
 /// The keys that some transactions have locked.
 #[derive(Debug, Default)]
 pub(in crate::partition::primary) struct LockedKeys {
-    /// The number of locks on each name. After a recovery from a former primary, a transaction that never voted may hold
+    /// The number of locks on each name and in each slot. After a recovery from a former primary, a transaction that never voted may hold
     /// a lock together with another transaction.
     counts: HashedMap<usize>,
     /// The number of locks on the whole partition.
@@ -98,15 +116,15 @@ pub(in crate::partition::primary) struct LockedKeys {
 
 impl LockedKeys {
     fn add(&mut self, held: &Held) {
-        held.keys.iter().for_each(|&(name, _)| *self.counts.entry(name).or_default() += 1);
+        held.names().for_each(|name| *self.counts.entry(name).or_default() += 1);
         self.whole += usize::from(held.is_whole);
     }
 
     fn remove(&mut self, held: &Held) {
-        for (name, _) in &held.keys {
-            match self.counts.get_mut(name) {
+        for name in held.names() {
+            match self.counts.get_mut(&name) {
                 Some(count @ 2..) => *count -= 1,
-                _ => drop(self.counts.remove(name)),
+                _ => drop(self.counts.remove(&name)),
             }
         }
         self.whole -= usize::from(held.is_whole);
@@ -193,10 +211,15 @@ impl Locks {
     }
 
     /// Why an ordinary operation has to wait, if it has to. `is_read` is false if the operation may log a record. An operation that may
-    /// use keys without naming them, such as SCAN or a script, waits for all locks.
+    /// use keys without naming them, such as SCAN, waits for all locks.
     #[inline(never)]
     pub(super) fn hold_up(&self, op: &Op<'_>, is_read: bool) -> Option<WaitReason> {
         self.reason(is_read, |keys| keys.meet(op.named_keys().map(|keys| keys.map(name_hash))))
+    }
+
+    /// Like [`Locks::hold_up`], for a script that may use any key of a slot.
+    pub(super) fn hold_up_slot(&self, slot: Slot) -> Option<WaitReason> {
+        self.hold_up_names(&[slot_hash(slot)], false)
     }
 
     /// Like [`Locks::hold_up`], for the names of an operation's keys.

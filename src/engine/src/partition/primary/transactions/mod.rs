@@ -26,6 +26,7 @@
 //! - `step.rs`: the steps and their answers.
 //! - `entries.rs`: the state that a partition stores in [`MapId::TRANSACTIONS`].
 //! - `locks.rs`: the locks of the prepared transactions.
+//! - `mirror.rs`: a follower's copy of those locks.
 //! - `ranks.rs`: the order in which transactions get their locks.
 //! - `participant.rs`: `PREPARE`, `COMMIT` and `ABORT`, and asking for the outcome.
 //! - `trials.rs`: running a participant's commands without changing anything.
@@ -39,6 +40,7 @@ mod decisions;
 mod delays;
 mod entries;
 mod locks;
+mod mirror;
 mod participant;
 mod ranks;
 mod rounds;
@@ -50,6 +52,7 @@ pub(super) use entries::{APPLIED_KEY, PROGRESS_KEY, RESUME_KEY, SINGLE_KEYS};
 pub use entries::{PendingTransactions, is_transaction_entry};
 pub use locks::LockFigures;
 pub(crate) use locks::Locks;
+pub(in crate::partition) use mirror::Mirror;
 pub(super) use participant::Participant;
 pub(crate) use ranks::{Holders, leaves_outage, locks_of_step};
 pub use step::TransactionId;
@@ -65,9 +68,9 @@ use attempts::Attempt;
 use decisions::Decision;
 use entries::Entry;
 use ringdove_commands::command::distributed::LockSet;
-use ringdove_commands::command::{CommandError, Flags};
+use ringdove_commands::command::{CommandError, Flags, script_slot};
 use ringdove_commands::op::{Op, ReplyBytes};
-use ringdove_core::ids::{MapId, NodeId, PartitionId};
+use ringdove_core::ids::{MapId, NodeId, PartitionId, Slot};
 use ringdove_core::key::KeyRef;
 use ringdove_core::mutants::Mutant;
 use ringdove_core::resp::{Proto, ReplyWriter};
@@ -185,6 +188,7 @@ impl Partition {
         let Some((primary, mut cx)) = self.as_primary(lane) else { return };
         primary.coordinator.hand_over(cx.lane);
         (primary.participant, primary.coordinator) = Default::default();
+        cx.replica.stamp(&cx.lane.view);
         for (id, entry) in entries::read_all(&mut cx) {
             match entry {
                 Entry::Prepared(_) if cx.lane.view.config.mutation.is(Mutant::ForgetLocks) => {}
@@ -274,7 +278,11 @@ impl Primary {
             && !op.spec.flags.has(Flags::SCRIPT)
             && !self.has_paused_script()
             && !read_would_write(cx.lane, cx.replica, op);
-        let reason: WaitReason = locks.hold_up(op, is_read)?;
+        // A script in a sharded database cannot leave its slot.
+        let slot: Option<Slot> = script_slot(op.spec, op.args)
+            .filter(|_| cx.lane.view.table.spread_of(op.map).together().is_none());
+        let reason: WaitReason =
+            slot.map_or_else(|| locks.hold_up(op, is_read), |slot| locks.hold_up_slot(slot))?;
         cx.lane.stats.lock_waits += 1;
         Some(blame_replicas(reason, self.followers.is_short(cx.lane)))
     }

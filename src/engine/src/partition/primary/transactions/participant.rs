@@ -268,7 +268,7 @@ impl Primary {
             }
         };
         let lends: bool = !is_read && (request.lends() || pass == Pass::LockOnly);
-        let mut held = Held::new(&locks, &trial.own.records, lends, cx.lane.view.now.mono_us);
+        let mut held = Held::new(&locks, &trial.own.records, lends, &cx.lane.view);
         // A first pass that runs twice may have lost its locks in between, so only a repetition keeps the token.
         held.token = is_read
             .then(|| earlier_token.filter(|_| pass == Pass::Repeat).unwrap_or_else(|| cx.lane.random()));
@@ -361,8 +361,9 @@ impl Primary {
         if logged > 0 {
             self.unannounced.announce_last(cx);
         }
-        if let Some(writer) = self.participant.locks().and_then(|locks| locks.held.get(&id)?.writer) {
-            cx.lane.outbox.attribute_writes(reported, writer);
+        if let Some(held) = self.participant.locks().and_then(|locks| locks.held.get(&id)) {
+            held.writer.into_iter().for_each(|writer| cx.lane.outbox.attribute_writes(reported, writer));
+            lent.into_iter().for_each(|_| held.stamp(cx.lane));
         }
         publish(cx, notices);
         let wakes: bool = lent.is_some() || !cx.lane.view.config.mutation.is(Mutant::AbortWakesNoPop);

@@ -13,7 +13,7 @@
 //! for which it was asked, and each `PREPARE` replaces the locks and the stored entry of the previous one.
 
 use super::Participant;
-use super::locks::{Locks, name_hash};
+use super::locks::Locks;
 use super::step::{Pass, Prepare, Step, TransactionId};
 use crate::context::{LaneState, NodeView};
 use crate::partition::Partition;
@@ -23,6 +23,7 @@ use ringdove_commands::command::Flags;
 use ringdove_commands::command::distributed::{LockSet, Request};
 use ringdove_commands::op::{EncodedOp, Op};
 use ringdove_commands::trailer::Origin;
+use ringdove_core::key::name_hash;
 use ringdove_core::mutants::Mutant;
 use ringdove_core::sort;
 use ringdove_core::table::Table;
@@ -59,7 +60,7 @@ impl Footprint {
             _ => op.trailer.origin(),
         };
         if op.spec.flags.has(Flags::DISTRIBUTED) {
-            // A distributed transaction is the only operation of its connection.
+            // A connection has no other operation in progress on the keys of its distributed transaction.
             let locks: LockSet<'_>;
             (footprint.attempt, footprint.rank, locks) = locks_of_step(&op, &view.table);
             footprint.keys =

@@ -6,7 +6,10 @@ use crate::context::Activity;
 use crate::partition::RecordWork;
 use crate::partition::primary::{Asked, Context, Executed, Primary};
 use crate::waiting::{ReplyTo, WaitReason};
-use ringdove_commands::command::distributed::{Changes, LockSet, Request, Trial, TrialError, TrialLimits};
+use ringdove_commands::command::distributed::reset::is_provisional;
+use ringdove_commands::command::distributed::{
+    Changes, LIMITED, LockSet, Request, Trial, TrialError, TrialLimits,
+};
 use ringdove_commands::command::{CommandError, Environment};
 use ringdove_commands::op::Op;
 use ringdove_core::ids::MapId;
@@ -34,7 +37,7 @@ fn trial_us_max(cx: &Context<'_>) -> u64 {
 
 fn too_slow(cx: &Context<'_>) -> CommandError {
     CommandError::Text(format!(
-        "ERR An operation on keys of several slots may run for at most {} ms, so nothing was written. Do less work at a \
+        "ERR {LIMITED} run for at most {} ms, so nothing was written. Do less work at a \
          time, give the keys a common hash tag, or raise --op-timeout",
         trial_us_max(cx) / 1_000
     ))
@@ -132,7 +135,9 @@ impl Primary {
             Err(TrialError::Long) => Err(NoTrial::Refused(too_slow(cx))),
             Err(TrialError::Changed) => Err(NoTrial::Changed),
             Err(TrialError::Refused(error)) => {
-                if let CommandError::CrossSlotInScript(failed) = &error {
+                if let CommandError::CrossSlotInScript(failed) = &error
+                    && !is_provisional(&failed.error)
+                {
                     cx.lane.note_cross_slot((**failed).clone());
                 }
                 Err(NoTrial::Refused(error))

@@ -1,0 +1,95 @@
+//! Lets a single node run a write on several partitions without a transaction.
+//!
+//! The engine keeps every lane that it has entered until its own lock is released. It first checks that no part of the write can fail or
+//! wait, which enters all the lanes, and then runs the parts. Other threads therefore see all parts or none. The parts share one frame of
+//! the journal, and stamp their partitions for the [reads](ringdove_core::commit_age) that visit one lane after the other.
+//!
+//! With followers, this would be unsafe, because partitions fail over separately.
+
+use super::Engine;
+use crate::partition::primary::{Executed, one_step};
+use crate::router::held_parts::Parts;
+use crate::waiting::WriteId;
+use ringdove_commands::command::Flags;
+use ringdove_commands::op::{Op, Submitted};
+use ringdove_core::ids::PartitionId;
+use ringdove_core::key::KeyRef;
+use ringdove_core::mutants::Mutant;
+use ringdove_core::outcome::RequestId;
+use smallvec::SmallVec;
+
+/// The number of keys that are prefetched together.
+const PREFETCH_KEYS: usize = 32;
+
+/// Runs a write that treats each key on its own, with the result of [`Engine::submit`]. Returns `None`, and has written nothing, if the
+/// write needs a transaction.
+pub(super) fn write(
+    engine: &mut Engine,
+    client: RequestId,
+    op: &Op<'_>,
+    out: &mut Vec<u8>,
+) -> Option<Submitted> {
+    if engine.table().members.len() != 1 {
+        return None;
+    }
+    let (spread, parts) =
+        (engine.table().spread_of(op.map), op.args[1..].chunks_exact(op.spec.keys.step.into()));
+    let keys: SmallVec<(PartitionId, u64), 16> =
+        parts.clone().map(|part| (spread.partition(part[0]), KeyRef::new(op.map, part[0]).hash)).collect();
+    if op.spec.flags.has(Flags::DENYOOM) && !has_room(engine, keys[0].0, op) {
+        return None;
+    }
+    for (index, (part, &(id, hash))) in parts.clone().zip(&keys).enumerate() {
+        if index % PREFETCH_KEYS == 0 {
+            engine.view().prefetch(&keys[index..keys.len().min(index + PREFETCH_KEYS)], true);
+        }
+        let (partition, lane) = engine.reason_to_queue(id, true).is_none().then(|| engine.enter(id))??;
+        one_step::admits(partition, lane, op, part, hash).then_some(())?;
+    }
+
+    engine.lanes.journal();
+    let view = &engine.node.cx.view;
+    let (now_us, deadline_us, mutation) = (view.fresh_us(), view.next_deadline_us(), view.config.mutation);
+    let (write, mut replies): (WriteId, Parts) = (engine.node.ops.router.next_write_id(), Parts::new(client));
+    for (index, (part, &(id, hash))) in parts.zip(&keys).enumerate() {
+        let (words, start) = ([op.args[0], part[0], part[part.len() - 1]], out.len());
+        let part = Op { partition: id, key_hash: Some(hash), args: &words[..=part.len()], ..*op };
+        let (partition, lane) = engine.enter(id).expect("the lane has been entered");
+        match one_step::run(partition, lane, &part, (write.reply_to(index as u64), deadline_us, now_us), out)
+        {
+            Executed::Waiting(_) => replies.held += 1,
+            _ => replies.add(&out[start..]),
+        }
+        out.truncate(start);
+        if lane.notifications.is_some() {
+            // A single node publishes its keyspace events in the order of their commands, also across lanes.
+            let lane = engine.lanes.lane_of(id);
+            lane.flush();
+            engine.node.collect(&mut lane.state.outbox);
+        }
+    }
+    if !mutation.is(Mutant::JournalPartsApart) {
+        engine.lanes.join_journals(keys.iter().map(|&(id, _)| id));
+    }
+    if replies.held > 0 {
+        engine.node.ops.router.held_parts.insert(write, replies);
+        return Some(Submitted::Pending(0));
+    }
+    replies.write_reply(out);
+    Some(Submitted::Done)
+}
+
+/// Whether all of a write fits in memory and on disk. As for a write on one partition, memory is freed if necessary.
+fn has_room(engine: &mut Engine, id: PartitionId, op: &Op<'_>) -> bool {
+    let fits = |engine: &mut Engine, has_freed: bool| {
+        engine.enter(id).is_some_and(|(partition, lane)| one_step::has_room(partition, lane, op, has_freed))
+    };
+    if fits(engine, false) {
+        return true;
+    }
+    engine.defragment();
+    engine.free_memory_for_write(id, op.bytes());
+    let has_room: bool = fits(engine, true);
+    engine.lanes.divide_memory();
+    has_room
+}

@@ -1,0 +1,67 @@
+//! A partition's share in a write that a single node runs in one step (`interface/one_step.rs`).
+
+use super::Executed;
+use crate::context::LaneState;
+use crate::partition::Partition;
+use crate::waiting::ReplyTo;
+use ringdove_commands::op::Op;
+use ringdove_core::key::KeyRef;
+
+/// Whether this primary has the memory and the disk space for all of `write`.
+pub(crate) fn has_room(
+    partition: &mut Partition,
+    lane: &mut LaneState,
+    write: &Op<'_>,
+    has_freed_memory: bool,
+) -> bool {
+    lane.has_freed_memory = has_freed_memory;
+    let has_room: bool = partition
+        .as_primary(lane)
+        .is_some_and(|(primary, cx)| primary.followers.has_capacity(cx.lane, write));
+    lane.has_freed_memory = false;
+    has_room
+}
+
+/// Whether one key of `write`, with its value if it has one, can neither fail nor wait here, apart from its memory.
+#[inline]
+pub(crate) fn admits(
+    partition: &mut Partition,
+    lane: &mut LaneState,
+    write: &Op<'_>,
+    part: &[&[u8]],
+    hash: u64,
+) -> bool {
+    let Some((primary, cx)) = partition.as_primary(lane) else { return false };
+    let (key, view) = (KeyRef { map: write.map, key: part[0], hash }, &cx.lane.view);
+    let takes = |value: &&[u8]| {
+        value.len() <= view.config.limits.value_bytes_max as usize
+            && cx
+                .replica
+                .shard
+                .get(&cx.lane.memory.arena, key)
+                .is_none_or(|entry| !entry.value.kind().is_guarded())
+    };
+    !(cx.is_sealed || primary.has_subscribers() || primary.has_paused_script() || primary.freezer.is_frozen())
+        && primary.obstacle_to_continuing(&cx, write).is_none()
+        && primary.participant.locks().is_none_or(|locks| !locks.cover(key.key))
+        && !view.table.is_destroyed(key.map)
+        && key.key.len() <= view.config.limits.key_bytes_max as usize
+        && part.get(1).is_none_or(takes)
+}
+
+/// Runs a part that has been admitted, and stamps the partition with `now_us`.
+#[inline]
+pub(crate) fn run(
+    partition: &mut Partition,
+    lane: &mut LaneState,
+    part: &Op<'_>,
+    (reply_to, deadline_us, now_us): (ReplyTo, u64, u64),
+    out: &mut Vec<u8>,
+) -> Executed {
+    partition.replica.iter_mut().for_each(|replica| replica.stamped_us = replica.stamped_us.max(now_us));
+    lane.is_admitted = true;
+    let executed: Executed = partition.execute(lane, part, reply_to, deadline_us, out);
+    lane.is_admitted = false;
+    debug_assert!(matches!(executed, Executed::Done | Executed::Waiting(_)), "{executed:?}");
+    executed
+}
