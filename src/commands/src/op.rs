@@ -244,6 +244,9 @@ pub const MAP_DESTROYED: &str =
 
 /// The error for a put-back whose database has been swapped since the put-back was sent.
 pub const OTHER_MAP: &str = "TRYAGAIN The database was swapped while the command was on its way";
+/// Takes the place of a reply that does not fit into a message between nodes.
+pub const REPLY_TOO_LONG: &[u8] =
+    b"-ERR The reply is too long to be forwarded; ask for fewer keys at a time\r\n";
 
 /// An encoded reply, with the outcome of its operation. Short replies, which are the most common, are stored inline
 /// without an allocation.

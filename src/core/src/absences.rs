@@ -22,7 +22,7 @@ struct Absence {
 }
 
 impl Absences {
-    /// A node keeps the numbers of at least this many absences.
+    /// Each lane keeps the numbers of at least this many absences, because all keys of a database may be in one lane.
     const KEPT_MIN: usize = 1 << 16;
 
     /// The number of the absence of the key with this hash. `next` is the position of the partition's next record.
@@ -51,8 +51,8 @@ impl Absences {
         }
     }
 
-    /// Forgets old absences, on a node with this many lanes.
-    pub fn trim(&mut self, lanes: usize, now_us: u64) {
-        self.0.make_room(Absences::KEPT_MIN / lanes, now_us);
+    /// Forgets old absences.
+    pub fn trim(&mut self, now_us: u64) {
+        self.0.make_room(Absences::KEPT_MIN, now_us);
     }
 }

@@ -7,6 +7,7 @@
 //! **Invariant:** a split read is only accepted if all stamps of its keys precede its start. The clocks of two nodes cannot be compared, so
 //! each part reports the age of its newest stamp. `tests/model/split_reads.pml` checks these rules.
 
+use crate::dedup::RETURNED;
 use std::num::NonZeroU64;
 
 /// The start of a split read, on the boot-time clock of the node that runs one of its parts.
@@ -50,10 +51,11 @@ impl CommitAge {
         CommitAge(u32::try_from(now_us.saturating_sub(stamp_us)).unwrap_or(u32::MAX))
     }
 
-    /// Puts the age in front of the reply in `out[start..]`, unless that reply is an error.
+    /// Puts the age in front of the reply in `out[start..]`, unless the part has failed or is returned. Routers recognize those replies
+    /// by their first bytes.
     pub fn wrap(self, out: &mut Vec<u8>, start: usize) {
         let [a, b, c, d] = self.0.to_le_bytes();
-        if out.get(start) != Some(&b'-') {
+        if out.get(start) != Some(&b'-') && out[start..] != *RETURNED {
             out.splice(start..start, [CommitAge::MARK, a, b, c, d]);
         }
     }
@@ -79,12 +81,15 @@ mod tests {
     }
 
     #[test]
-    fn an_age_precedes_any_reply_but_an_error() {
+    fn an_age_precedes_only_the_reply_of_a_part_that_has_run() {
         let (age, mut out) = (CommitAge::of(1, u64::MAX), b"+earlier\r\n:1\r\n".to_vec());
         age.wrap(&mut out, 10);
         assert_eq!(CommitAge::unwrap(&out[10..]), Some((age, &b":1\r\n"[..])));
-        let mut error = b"-ERR\r\n".to_vec();
-        age.wrap(&mut error, 0);
-        assert_eq!((CommitAge::unwrap(&error), CommitAge::unwrap(b"@12")), (None, None));
+        for unrun in [b"-ERR\r\n", RETURNED] {
+            let mut out = unrun.to_vec();
+            age.wrap(&mut out, 0);
+            assert_eq!(out, unrun);
+        }
+        assert_eq!(CommitAge::unwrap(b"@12"), None);
     }
 }

@@ -127,6 +127,10 @@ pub trait Backend {
     /// result is [`Submitted::Pending`], exactly one encoded reply has been appended to `out`. A large value (256 KiB
     /// or more) of that reply may be in `op.large` instead.
     fn submit(&mut self, op_id: OpId, op: Op<'_>, out: &mut Vec<u8>) -> Submitted;
+    /// Whether no other client's operation can run between two operations that the caller submits in one turn.
+    fn runs_alone(&self) -> bool {
+        false
+    }
     /// Whether a write such as MSET is split by key, even if the cluster could run it atomically.
     fn splits_writes(&self) -> bool {
         true

@@ -97,7 +97,8 @@ fn has_atomic_writes(backend: &impl Backend) -> bool {
     backend.level() >= Level::ATOMIC_COMMANDS && !backend.splits_writes()
 }
 
-/// Returns `Some` for a write such as MSET on several slots that ought to be atomic, with whether it is small enough for that.
+/// Returns `Some` for a write such as MSET on several slots that ought to be atomic, with whether it is small enough for that. A single node
+/// treats LMOVE as such a write, in order to run it in one step.
 #[inline]
 pub(crate) fn is_spanning_write(
     spec: &CommandSpec,
@@ -106,7 +107,8 @@ pub(crate) fn is_spanning_write(
     backend: &impl Backend,
 ) -> Option<bool> {
     let is_spanning: bool = spec.is_write()
-        && matches!(spec.route, Route::PerKey(_))
+        && (matches!(spec.route, Route::PerKey(_))
+            || spec.flags.has(Flags::MOVES_ITEM) && backend.partition_table().members.len() == 1)
         && has_many_slots(spec, args, backend.spread_of(map)) == Ok(true)
         && backend.partition_table().incarnation != Incarnation(0)
         && has_atomic_writes(backend);

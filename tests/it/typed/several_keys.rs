@@ -75,7 +75,7 @@ fn redis_clients_see_no_mixture(mut resp: Resp, writer: u32) {
     let keys: String = KEYS.join(" ");
     for round in 0..ROUNDS {
         let pairs: String = KEYS.map(|key| format!("{key} {writer}:{round}")).join(" ");
-        assert_eq!(resp.words(&format!("MSET {pairs}")).unwrap(), Reply::ok());
+        assert_eq!(resp.words(&format!("MSET {pairs}")).unwrap(), Reply::Simple("OK".into()));
         let Reply::Array(values) = resp.words(&format!("MGET {keys}")).unwrap() else { panic!("no array") };
         assert!(values.iter().all(|value| *value == values[0]), "{values:?}");
         for name in ["EXISTS", "DEL"] {
@@ -102,17 +102,56 @@ fn a_cluster_shows_no_mixture() {
 }
 
 #[test]
+fn a_read_may_need_more_from_one_partition_than_fits_into_a_message() {
+    let cluster = Cluster::with_flags(3, &["--partitions", "16"]);
+    let (mut resp, member) = (cluster.connect(0), "m".repeat(38 << 20));
+    for command in [["SET", "{t}a", &member], ["SET", "{t}b", &member], ["SET", "small", "m"]] {
+        resp.call(&command).unwrap();
+    }
+    for node in 0..3 {
+        let mut resp = cluster.connect(node);
+        let lengths = |values: Vec<Reply>| {
+            values.iter().map(|it| matches!(it, Reply::Bulk(it) if it.len() > 1)).collect()
+        };
+        let are_long: Result<Vec<bool>, Reply> = match resp.words("MGET {t}a small {t}b").unwrap() {
+            Reply::Array(values) => Ok(lengths(values)),
+            other => Err(other),
+        };
+        assert_eq!(are_long, Ok(vec![true, false, true]));
+        // The command has run on its copies if it finds their type wrong.
+        let union = resp.words("SUNION {t}a {t}b small").unwrap();
+        assert!(matches!(&union, Reply::Error(text) if text.starts_with("WRONGTYPE")), "{union:?}");
+    }
+}
+
+#[test]
+fn a_script_lists_at_most_100000_keys() {
+    let cluster = Cluster::with_flags(1, &[]);
+    let mut resp = cluster.connect(0);
+    let script = "local keys = redis.call('KEYS', 'k*') for _, key in ipairs(keys) do redis.call('DEL', key) end return #keys";
+    for first in (0..=100_000).step_by(10_000) {
+        let pairs: String = (first..(first + 10_000).min(100_001)).map(|it| format!(" k{it} 1")).collect();
+        resp.words(&format!("MSET{pairs}")).unwrap();
+    }
+    let refusal = resp.call(&["EVAL", script, "0"]).unwrap();
+    assert!(matches!(&refusal, Reply::Error(text) if text.contains("at most 100000 keys")), "{refusal:?}");
+    let fewer = resp.call(&["EVAL", &script.replace("k*", "k9*"), "0"]).unwrap();
+    assert_eq!(fewer, Reply::Integer(11_111));
+}
+
+#[test]
 fn split_writes_need_no_transaction() {
     for (flags, is_split) in [(&["--split-writes"][..], true), (&[], false)] {
         let cluster = Cluster::with_flags(2, flags);
         let pairs: String = KEYS.map(|key| format!("{key} 1")).join(" ");
-        assert_eq!(cluster.connect(0).words(&format!("MSET {pairs}")).unwrap(), Reply::ok());
+        assert_eq!(cluster.connect(0).words(&format!("MSET {pairs}")).unwrap(), Reply::Simple("OK".into()));
         block_on(async {
             let client = Client::connect(ClientConfig::new([cluster.nodes[0].quic.to_string()])).await?;
             let map: Map<str, u32, Client> = client.open_unnamed().await?;
             assert_eq!(map.delete_many(KEYS).await?, 6);
             assert_eq!(map.set_many(KEYS.map(|key| (key, &2)), SetOptions::new()).await?, 6);
-            Ok(assert_eq!(map.get_many(KEYS).await?, [Some(2); 6]))
+            assert_eq!(map.get_many(KEYS).await?, [Some(2); 6]);
+            Ok(())
         });
         let committed: u64 = cluster.nodes.iter().map(transactions).sum();
         assert_eq!(committed == 0, is_split, "{committed} transactions");

@@ -146,43 +146,45 @@ impl Flags {
     pub const ANY_KEY: Flags = Flags(1 << 12);
 
     /// The operation runs scripts. The engine runs it in time slices, through a [`ScriptRun`](super::ScriptRun).
-    pub const SCRIPT: Flags = Flags(1 << 31);
+    pub const SCRIPT: Flags = Flags(1 << 13);
     /// Publishes, subscribes, or reports subscriptions.
-    pub const PUBSUB: Flags = Flags(1 << 13);
+    pub const PUBSUB: Flags = Flags(1 << 14);
     /// The command may block until a key is written. Rows set this flag by calling `blocking`.
-    pub const BLOCKING: Flags = Flags(1 << 14);
+    pub const BLOCKING: Flags = Flags(1 << 15);
 
     /// The command is idempotent: running it again changes nothing further, and returns the same reply.
-    pub const REPEATABLE: Flags = Flags(1 << 15);
+    pub const REPEATABLE: Flags = Flags(1 << 16);
     /// The command is as quick as a [`FAST`](Flags::FAST) command, although Redis doesn't give it that flag.
     pub const CHEAP: Flags = Flags(1 << 17);
     /// The command applies to all databases, regardless of which one the client has selected.
     pub const ALL_DATABASES: Flags = Flags(1 << 18);
     /// The command counts its work, or checks that its result fits into memory. It may fail at these limits.
-    pub const METERED: Flags = Flags(1 << 30);
+    pub const METERED: Flags = Flags(1 << 19);
 
     /// The operation is a step of a [distributed transaction](super::distributed), which the engine runs itself.
-    pub const DISTRIBUTED: Flags = Flags(1 << 21);
+    pub const DISTRIBUTED: Flags = Flags(1 << 20);
     /// Counts or lists the keys of a database. A node with a local keyspace only looks at the partitions that it leads.
-    pub const LISTING: Flags = Flags(1 << 22);
+    pub const LISTING: Flags = Flags(1 << 21);
     /// The reply depends on the current time, even if no key expires.
-    pub const READS_CLOCK: Flags = Flags(1 << 23);
+    pub const READS_CLOCK: Flags = Flags(1 << 22);
     /// Reads a value for a command that runs in another partition.
-    pub const LENDS: Flags = Flags(1 << 24);
+    pub const LENDS: Flags = Flags(1 << 23);
     /// No follower answers, because the reply can differ between replicas. Examples are the last use of a key, and the order
     /// of a hash's fields, which has to be the same for `HKEYS` and `HVALS`.
-    pub const AT_PRIMARY: Flags = Flags(1 << 25);
+    pub const AT_PRIMARY: Flags = Flags(1 << 24);
     /// The operation is a [request of an observer](ringdove_core::observer), which the engine runs itself.
-    pub const OBSERVER: Flags = Flags(1 << 26);
+    pub const OBSERVER: Flags = Flags(1 << 25);
     /// The command writes, but does not end the [reservation](ringdove_store::Reservation) of its key.
-    pub const KEEPS_RESERVATIONS: Flags = Flags(1 << 27);
+    pub const KEEPS_RESERVATIONS: Flags = Flags(1 << 26);
     /// A read of `ringdove backup`, which a cluster answers even if it is [out of service](ringdove_core::role::OutOfService).
-    pub const BACKUP: Flags = Flags(1 << 28);
+    pub const BACKUP: Flags = Flags(1 << 27);
     /// The command destroys data or administers the cluster, so each use is [logged](super::log_use).
-    pub const LOGGED: Flags = Flags(1 << 29);
+    pub const LOGGED: Flags = Flags(1 << 28);
     /// The command selects members from its values, as an intersection does. On several slots, it runs where its largest value is, and
     /// that value may have any size.
-    pub const SELECTS: Flags = Flags(1 << 30);
+    pub const SELECTS: Flags = Flags(1 << 29);
+    /// The command is a [`ListMove`](super::distributed::ListMove).
+    pub const MOVES_ITEM: Flags = Flags(1 << 30);
 
     const NAMES: [(Flags, &'static str); 10] = [
         (Flags::WRITE, "write"),
@@ -777,4 +779,14 @@ impl CommandSpec {
 /// The [`Exec`] of session commands.
 fn not_here(execution: &mut Execution<'_, '_>) -> Result<(), CommandError> {
     Err(CommandError::NotForPartitions(execution.spec.name))
+}
+
+#[cfg(test)]
+mod tests {
+    #[test]
+    fn each_flag_has_the_next_bit() {
+        let shift = |line: &str| line.split_once(": Flags = Flags(1 << ")?.1.strip_suffix(");")?.parse().ok();
+        let shifts: Vec<usize> = include_str!("spec.rs").lines().filter_map(shift).collect();
+        assert!(shifts.len() > 16 && shifts.iter().copied().eq(1..=shifts.len()), "{shifts:?}");
+    }
 }

@@ -7,31 +7,48 @@
 //! With followers, this would be unsafe, because partitions fail over separately.
 
 use super::Engine;
+use crate::context::LaneState;
+use crate::partition::Partition;
 use crate::partition::primary::{Executed, one_step};
 use crate::router::held_parts::Parts;
 use crate::waiting::WriteId;
-use ringdove_commands::command::Flags;
+use ringdove_commands::command::distributed::ListMove;
+use ringdove_commands::command::{CommandSpec, Flags};
 use ringdove_commands::op::{Op, Submitted};
 use ringdove_core::ids::PartitionId;
 use ringdove_core::key::KeyRef;
 use ringdove_core::mutants::Mutant;
 use ringdove_core::outcome::RequestId;
+use ringdove_store::EntryView;
 use smallvec::SmallVec;
 
 /// The number of keys that are prefetched together.
 const PREFETCH_KEYS: usize = 32;
 
-/// Runs a write that treats each key on its own, with the result of [`Engine::submit`]. Returns `None`, and has written nothing, if the
-/// write needs a transaction.
+/// An `LMOVE` of a longer item runs as a transaction, whose long steps become jobs.
+const ITEM_BYTES_MAX: usize = 64 << 10;
+
+/// Runs a write on several partitions, with the result of [`Engine::submit`]. Returns `None`, and has written nothing, if the write needs a
+/// transaction.
 pub(super) fn write(
     engine: &mut Engine,
     client: RequestId,
     op: &Op<'_>,
     out: &mut Vec<u8>,
 ) -> Option<Submitted> {
-    if engine.table().members.len() != 1 {
-        return None;
+    match engine.table().members.len() {
+        1 if op.spec.flags.has(Flags::MOVES_ITEM) => move_item(engine, client, op, out),
+        1 => write_each_key(engine, client, op, out),
+        _ => None,
     }
+}
+
+fn write_each_key(
+    engine: &mut Engine,
+    client: RequestId,
+    op: &Op<'_>,
+    out: &mut Vec<u8>,
+) -> Option<Submitted> {
     let (spread, parts) =
         (engine.table().spread_of(op.map), op.args[1..].chunks_exact(op.spec.keys.step.into()));
     let keys: SmallVec<(PartitionId, u64), 16> =
@@ -43,17 +60,60 @@ pub(super) fn write(
         if index % PREFETCH_KEYS == 0 {
             engine.view().prefetch(&keys[index..keys.len().min(index + PREFETCH_KEYS)], true);
         }
-        let (partition, lane) = engine.reason_to_queue(id, true).is_none().then(|| engine.enter(id))??;
-        one_step::admits(partition, lane, op, part, hash).then_some(())?;
+        admit(engine, op, part, (id, hash))?;
     }
+    Some(run(engine, client, op, parts.zip(&keys).map(|(part, &key)| (op.spec, key, part)), out))
+}
 
+fn move_item(engine: &mut Engine, client: RequestId, op: &Op<'_>, out: &mut Vec<u8>) -> Option<Submitted> {
+    let (halves, spread) = (ListMove::of(op.args)?, engine.table().spread_of(op.map));
+    let [source, target] = [1, 2].map(|at| KeyRef::new(op.map, op.args[at]));
+    let [from, to] = [source, target].map(|key| (spread.partition(key.key), key.hash));
+    // Freeing memory may evict the source, so it precedes the look at the item.
+    has_room(engine, to.0, op).then_some(())?;
+    let (partition, lane) = admit(engine, op, &op.args[1..2], from)?;
+    let item = |entry: EntryView<'_>| {
+        halves.item(&entry).filter(|it| it.len() <= ITEM_BYTES_MAX).map(<[u8]>::to_vec)
+    };
+    let pop = (halves.pop, from, &op.args[1..2]);
+    let Some(item) = one_step::look(partition, lane, source, item) else {
+        return Some(run(engine, client, op, [pop].into_iter(), out));
+    };
+    let pushed: [&[u8]; 2] = [target.key, &item?];
+    let (partition, lane) = admit(engine, op, &pushed, to)?;
+    let is_list: Option<bool> = one_step::look(partition, lane, target, |it| halves.accepts(&it));
+    (is_list != Some(false))
+        .then(|| run(engine, client, op, [(halves.push, to, &pushed[..]), pop].into_iter(), out))
+}
+
+/// Enters the partition of a part, unless that part might fail or wait.
+#[inline]
+fn admit<'e>(
+    engine: &'e mut Engine,
+    op: &Op<'_>,
+    part: &[&[u8]],
+    (id, hash): (PartitionId, u64),
+) -> Option<(&'e mut Partition, &'e mut LaneState)> {
+    let (partition, lane) = engine.reason_to_queue(id, true).is_none().then(|| engine.enter(id))??;
+    one_step::admits(partition, lane, op, part, hash).then_some((partition, lane))
+}
+
+/// Runs the admitted parts of `op`. Each has a command, the partition and hash of its key, and that key with its value if it has one.
+#[inline]
+fn run<'p>(
+    engine: &mut Engine,
+    client: RequestId,
+    op: &Op<'_>,
+    parts: impl Iterator<Item = (&'static CommandSpec, (PartitionId, u64), &'p [&'p [u8]])> + Clone,
+    out: &mut Vec<u8>,
+) -> Submitted {
     engine.lanes.journal();
     let view = &engine.node.cx.view;
     let (now_us, deadline_us, mutation) = (view.fresh_us(), view.next_deadline_us(), view.config.mutation);
     let (write, mut replies): (WriteId, Parts) = (engine.node.ops.router.next_write_id(), Parts::new(client));
-    for (index, (part, &(id, hash))) in parts.zip(&keys).enumerate() {
-        let (words, start) = ([op.args[0], part[0], part[part.len() - 1]], out.len());
-        let part = Op { partition: id, key_hash: Some(hash), args: &words[..=part.len()], ..*op };
+    for (index, (spec, (id, hash), part)) in parts.clone().enumerate() {
+        let (words, start) = ([spec.name.as_bytes(), part[0], part[part.len() - 1]], out.len());
+        let part = Op { spec, partition: id, key_hash: Some(hash), args: &words[..=part.len()], ..*op };
         let (partition, lane) = engine.enter(id).expect("the lane has been entered");
         match one_step::run(partition, lane, &part, (write.reply_to(index as u64), deadline_us, now_us), out)
         {
@@ -69,14 +129,14 @@ pub(super) fn write(
         }
     }
     if !mutation.is(Mutant::JournalPartsApart) {
-        engine.lanes.join_journals(keys.iter().map(|&(id, _)| id));
+        engine.lanes.join_journals(parts.map(|(_, (id, _), _)| id));
     }
     if replies.held > 0 {
         engine.node.ops.router.held_parts.insert(write, replies);
-        return Some(Submitted::Pending(0));
+        return Submitted::Pending(0);
     }
     replies.write_reply(out);
-    Some(Submitted::Done)
+    Submitted::Done
 }
 
 /// Whether all of a write fits in memory and on disk. As for a write on one partition, memory is freed if necessary.

@@ -57,6 +57,10 @@ impl Backend for EngineSink<'_> {
         self.engine.submit(self.now, self.request_id(request_id), &op, out)
     }
 
+    fn runs_alone(&self) -> bool {
+        true
+    }
+
     fn splits_writes(&self) -> bool {
         self.engine.config().splits_writes
     }

@@ -1,4 +1,4 @@
-//! Runs `MSET`, `DEL` and `UNLINK` atomically on the keys of several slots.
+//! Runs `MSET`, `DEL` and `UNLINK` atomically on the keys of several slots, and also `LMOVE` at a single node.
 //!
 //! A single node writes all keys in one step if it can (`one_step.rs`). Any other such write becomes a distributed transaction, possibly
 //! together with other writes (`router/combiner.rs`). This node coordinates the transaction if it leads one of the partitions, which saves
@@ -13,7 +13,6 @@ use ringdove_commands::command::distributed::{Form, RequestWriter, SPEC};
 use ringdove_commands::op::{Op, OpenedOp, OwnedOp, ReplyBytes, Submitted};
 use ringdove_core::ids::PartitionId;
 use ringdove_core::outcome::RequestId;
-use ringdove_core::resp::Proto;
 use ringdove_core::table::Table;
 
 /// Runs the write of a local client, with the result of [`Engine::submit`].
@@ -58,14 +57,15 @@ fn start(Node { cx, ops, .. }: &mut Node, writes: Vec<Write>) {
     let partitions = || commands.iter().flat_map(|op| partitions_of(op, &view.table));
     let home: Option<PartitionId> =
         partitions().find(|&id| view.is_led_here(id)).or_else(|| partitions().next());
-    // Several writes leave half of the time to their repetitions.
-    let (form, spared_us) =
-        if writes.len() == 1 { (Form::One, 0) } else { (Form::All, view.config.op_timeout_us / 2) };
+    // The wait for other writes counts toward the timeout, and several writes leave half of the rest to their repetitions.
+    let since_us: u64 = writes.iter().map(|write| write.since_us).min().unwrap_or(view.now.mono_us);
+    let left_us: u64 = (since_us + view.config.op_timeout_us).saturating_sub(view.now.mono_us);
+    let (form, left_us) = if writes.len() == 1 { (Form::One, left_us) } else { (Form::All, left_us / 2) };
     let op: OwnedOp = request.with_words(&[SPEC.name.as_bytes(), b"RUN", form.word()], |args| {
-        let op = Op::new(SPEC, home.unwrap_or(PartitionId(0)), commands[0].map, Proto::Resp3, args);
+        let op = Op::new(SPEC, home.unwrap_or(PartitionId(0)), commands[0].map, commands[0].proto, args);
         OwnedOp::new(&op, &view.table.places)
     });
-    let (id, deadline_us) = (ops.router.next_write_id(), view.next_deadline_us() - spared_us);
+    let (id, deadline_us) = (ops.router.next_write_id(), view.now.mono_us + left_us);
     ops.waiting.add_step(Parked::new(
         id.reply_to(0),
         op,

@@ -92,7 +92,7 @@ impl Lane {
         state.uses.send(&mut state.outbox);
         state.tick_held_reads();
         state.stamps.trim(&state.view);
-        state.absences.trim(state.view.config.lanes, state.view.now.mono_us);
+        state.absences.trim(state.view.now.mono_us);
         self.tick_partitions();
         for _ in 0..FREED_STEPS {
             self.free_some();

@@ -8,6 +8,7 @@
 //! Other waiting only saves work, and so ends after a while.
 
 use crate::waiting::WriteId;
+use ringdove_commands::command::Flags;
 use ringdove_commands::command::distributed::BYTES_MAX;
 use ringdove_commands::op::{Op, OwnedOp, ReplyBytes};
 use ringdove_core::database::DatabaseMaps;
@@ -32,7 +33,7 @@ pub(crate) struct Write {
     /// The hashes of the keys' names.
     names: Vec<u64>,
     bytes: usize,
-    /// Whether the write has been part of a transaction that was refused.
+    /// Whether the write has been part of a transaction that was refused, or is an `LMOVE`, which would copy whole lists beside another one.
     is_alone: bool,
 }
 
@@ -45,7 +46,7 @@ impl Write {
             since_us,
             names,
             bytes: written_bytes(op.args),
-            is_alone: false,
+            is_alone: op.spec.flags.has(Flags::MOVES_ITEM),
         }
     }
 

@@ -6,7 +6,7 @@ use ringdove_core::outcome::RequestId;
 use ringdove_core::resp::{Proto, ReplyWriter};
 use std::collections::BTreeMap;
 
-/// The replies to the parts of one write. Each part has one key, and replies `OK`, 0 or 1.
+/// The replies to the parts of one write. Each part has one key. It replies `OK` or a number, unless it is the pop of an `LMOVE`.
 #[derive(Debug)]
 pub(crate) struct Parts {
     client: RequestId,
@@ -14,12 +14,14 @@ pub(crate) struct Parts {
     pub held: usize,
     /// `None` if the parts reply `OK`.
     count: Option<u64>,
+    /// The reply to such a pop.
+    popped: Vec<u8>,
     is_in_doubt: bool,
 }
 
 impl Parts {
     pub fn new(client: RequestId) -> Parts {
-        Parts { client, held: 0, count: None, is_in_doubt: false }
+        Parts { client, held: 0, count: None, popped: Vec::new(), is_in_doubt: false }
     }
 
     #[inline]
@@ -27,6 +29,7 @@ impl Parts {
         match reply {
             [b'+', ..] => {}
             [b':', digit, ..] => *self.count.get_or_insert(0) += u64::from(*digit == b'1'),
+            [b'$' | b'_', ..] => self.popped = reply.to_vec(),
             _ => self.is_in_doubt = true,
         }
     }
@@ -36,6 +39,7 @@ impl Parts {
         let mut reply = ReplyWriter::new(out, Proto::Resp3);
         match self.count {
             _ if self.is_in_doubt => reply.error(IN_DOUBT.error),
+            _ if !self.popped.is_empty() => reply.out.extend_from_slice(&self.popped),
             Some(count) => reply.count(count),
             None => reply.ok(),
         }

@@ -78,12 +78,12 @@ pub(crate) const SPECS: &[CommandSpec] = &[
         .with_bounded(|_| true)
         .with_work(Work::Selected(SKIP_STEPS, |list, args| list.len() - range_len(list, args)))
         .with_events(Events::Custom(events::ltrim)),
-    CommandSpec::key(G, "lmove", 5, MOVE, |e| lmove(e, e.args[3], e.args[4], None), "6.2.0", "Transfer an element from one end of the source to one end of the destination; returns the element")
+    CommandSpec::key(G, "lmove", 5, MOVE.and(Flags::MOVES_ITEM), |e| lmove(e, e.args[3], e.args[4], None), "6.2.0", "Transfer an element from one end of the source to one end of the destination; returns the element")
         .with_key_use(KeyUse::MOVE)
         .with_excerpts(excerpt::ends)
         .with_keys(KeySpec::TWO)
         .with_events(Events::Custom(events::lmove)),
-    CommandSpec::key(G, "rpoplpush", 3, MOVE, |e| lmove(e, b"RIGHT", b"LEFT", None), "1.2.0", "As LMOVE with RIGHT LEFT")
+    CommandSpec::key(G, "rpoplpush", 3, MOVE.and(Flags::MOVES_ITEM), |e| lmove(e, b"RIGHT", b"LEFT", None), "1.2.0", "As LMOVE with RIGHT LEFT")
         .with_key_use(KeyUse::MOVE)
         .with_excerpts(excerpt::ends)
         .with_keys(KeySpec::TWO)

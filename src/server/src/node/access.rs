@@ -347,6 +347,10 @@ impl Backend for Access<'_> {
         submitted
     }
 
+    fn runs_alone(&self) -> bool {
+        self.lanes.is_none()
+    }
+
     fn splits_writes(&self) -> bool {
         self.summary().config().splits_writes
     }

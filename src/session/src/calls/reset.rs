@@ -5,8 +5,8 @@ use super::{Command, Dispatch, FanOut, take_written};
 use crate::acl::RunAs;
 use crate::backend::Backend;
 use crate::host::OpId;
-use ringdove_commands::command::distributed::Writer;
 use ringdove_commands::command::distributed::reset::Need;
+use ringdove_commands::command::distributed::{LIMITED, Writer};
 use ringdove_commands::command::{CommandError, resolve};
 use ringdove_core::dedup::RequestTag;
 use ringdove_core::ids::MapId;
@@ -15,6 +15,9 @@ use ringdove_core::resp::{Proto, Reply, ReplyLimits, ReplyWriter};
 
 /// The most times that a script is sent again. It needs one for each of its patterns.
 const RUNS_MAX: usize = 16;
+
+/// The most keys that a script may list. The transaction locks them all, which holds up the scripts in their slots.
+const KEYS_MAX: usize = 100_000;
 
 /// A script that has been refused because it needs something, and is sent again with all that it has needed so far.
 #[derive(Debug)]
@@ -27,6 +30,8 @@ pub(crate) struct Reset {
     /// The `KEYS` for that need, while it runs.
     listing: Option<FanOut>,
     runs: usize,
+    /// The number of keys that have been listed.
+    keys: usize,
 }
 
 /// A longer script is not kept, and so cannot list the keys of all slots.
@@ -52,7 +57,15 @@ impl Reset {
         let mut transaction: Distributed = Distributed::of_command(&command, user, backend).ok()?;
         transaction.track(writer);
         transaction.exactly_once = tag.map(super::tags::for_reset);
-        Some(FanOut::Reset(Box::new(Reset { transaction, map, first, need, listing: None, runs: 0 })))
+        Some(FanOut::Reset(Box::new(Reset {
+            transaction,
+            map,
+            first,
+            need,
+            listing: None,
+            runs: 0,
+            keys: 0,
+        })))
     }
 
     /// Begins to meet the script's need. If that ends the script, appends its reply to `out` and returns its outcome.
@@ -104,6 +117,14 @@ impl Reset {
             out.extend_from_slice(list);
             return Some(outcome);
         };
+        self.keys += keys.len();
+        if self.keys > KEYS_MAX {
+            let error: String = format!(
+                "CROSSSLOT {LIMITED} send at most {KEYS_MAX} keys to a script that lists them, so nothing was written. Delete the keys with SCAN and \
+                 UNLINK instead, or use a database from 1 to 15"
+            );
+            return fail(&CommandError::Text(error), out);
+        }
         let keys: Vec<&[u8]> = keys
             .iter()
             .filter_map(|key| if let Reply::Bulk(key) = key { Some(&key[..]) } else { None })

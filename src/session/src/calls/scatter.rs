@@ -144,7 +144,8 @@ impl Scatter {
     }
 
     /// Runs one part per key, in order. As long as the parts reply at once, their replies go straight to `out`, and no
-    /// `Scatter` is created. Returns `None`, and has done nothing, for a read that may have several keys in one partition.
+    /// `Scatter` is created. Returns `None`, and has done nothing, for a read that may have several keys in one partition. A single node
+    /// that reads all keys at one moment need not care, and repeats the read if a part does not reply at once.
     pub(super) fn per_key(
         gathering: Gathering,
         command: &Command<'_>,
@@ -156,15 +157,18 @@ impl Scatter {
         let earlier: Option<Earlier<&Awaited>> = command.earlier.filter(|_| spec.suits_replicas());
         let (own, shared) = args.split_at(args.len() - spec.shared_args());
         let parts = own[usize::from(spec.keys.first)..].chunks_exact(usize::from(spec.keys.step));
-        if !spec.is_write() && parts.len() > PREFETCH_KEYS {
-            return None;
-        }
+        let read: Option<SplitRead> = SplitRead::begin(spec, backend);
+        let is_one_moment: bool =
+            read.is_some() && backend.runs_alone() && backend.partition_table().members.len() == 1;
         let mut keys: SmallVec<Key, PREFETCH_KEYS> =
             parts.clone().take(PREFETCH_KEYS).map(|part| locate(backend.spread_of(map), part[0])).collect();
-        if !spec.is_write() && (1..keys.len()).any(|at| keys[..at].iter().any(|key| key.0 == keys[at].0)) {
+        let may_share_partition = |keys: &[Key]| {
+            parts.len() > PREFETCH_KEYS
+                || (1..keys.len()).any(|at| keys[..at].iter().any(|key| key.0 == keys[at].0))
+        };
+        if !spec.is_write() && !is_one_moment && may_share_partition(&keys) {
             return None;
         }
-        let read: Option<SplitRead> = SplitRead::begin(spec, backend);
         let mut inline = InlineGather::begin(gathering, parts.len(), proto, out);
         for (index, part) in parts.clone().enumerate() {
             if index % PREFETCH_KEYS == 0 {
@@ -201,7 +205,12 @@ impl Scatter {
                 continue;
             }
             let body = &out[inline.body_at()..at];
-            let gather = Gather::after(inline, spec, args, proto, backend.spread_of(map), body);
+            let mut gather = Gather::after(inline, spec, args, proto, backend.spread_of(map), body);
+            let mut read: Option<SplitRead> = read;
+            if let Some(read) = read.as_mut().filter(|_| is_one_moment && may_share_partition(&keys)) {
+                read.is_suspect = true;
+                gather.stop();
+            }
             let mut scatter = Scatter::new(Box::new(gather), command, first, read);
             scatter.prefetched = keys.len() - index % PREFETCH_KEYS - 1;
             scatter.gathered_bytes = body.len();
@@ -413,6 +422,11 @@ impl Scatter {
         }
         if !self.gather.is_done() || self.is_behind_read {
             return None;
+        }
+        // At level 7, no claims keep later commands away from the keys of a read.
+        if (self.read.is_some() || !self.is_followed) && self.gather.separate_keys() {
+            self.read.iter_mut().for_each(SplitRead::abandon_attempt);
+            return self.try_again(Next::Repeat, backend, out);
         }
         if let Some(read) = self.read.as_mut().filter(|_| !self.gather.has_error())
             && let next @ (Next::Repeat | Next::Lock | Next::GiveUp) =

@@ -76,6 +76,11 @@ impl SplitRead {
         !self.has_locked
     }
 
+    /// Ends an attempt that has no result, and is repeated.
+    pub fn abandon_attempt(&mut self) {
+        (self.is_suspect, self.attempts) = (false, self.attempts + 1);
+    }
+
     /// Ends an attempt whose parts have all succeeded.
     pub fn end_attempt(&mut self, lacks_large_value: bool) -> Next {
         if !(std::mem::take(&mut self.is_suspect) || lacks_large_value) {

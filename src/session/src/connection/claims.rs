@@ -12,7 +12,9 @@ use crate::awaited::Earlier;
 use crate::calls::{is_spanning_write, is_split_read};
 use crate::state::Session;
 use crate::{Backend, Host};
-use ringdove_commands::command::{CommandSpec, Route, SessionOp, has_many_slots, is_answered_anywhere};
+use ringdove_commands::command::{
+    CommandSpec, Flags, Route, SessionOp, has_many_slots, is_answered_anywhere,
+};
 use ringdove_commands::op::Op;
 use ringdove_core::flow::Scope;
 use ringdove_core::hashed_map::HashedMap;
@@ -110,7 +112,8 @@ impl Claims {
     ) -> bool {
         let Some(spec) = spec.filter(|_| !pipeline.pending.is_empty()) else { return false };
         (pipeline.claims.end > pipeline.first_pending()
-            || matches!(spec.route, Route::PerKey(_)) && args.len() > 2)
+            || matches!(spec.route, Route::PerKey(_)) && args.len() > 2
+            || spec.flags.has(Flags::MOVES_ITEM))
             && {
                 pipeline.claims.awaited = Claims::obstacle(pipeline, spec, args, host.backend());
                 pipeline.claims.awaited.is_some()

@@ -82,6 +82,10 @@ impl Backend for TrackedEngine<'_> {
         self.note(request_id, submitted)
     }
 
+    fn runs_alone(&self) -> bool {
+        self.sink.runs_alone()
+    }
+
     fn splits_writes(&self) -> bool {
         self.sink.splits_writes()
     }

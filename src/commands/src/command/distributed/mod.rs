@@ -8,6 +8,7 @@
 //! - `trial.rs`: runs a fragment without changing anything, and returns its replies and effects.
 //! - `replies.rs`: combines the replies of the fragments.
 //! - `reset.rs`: scripts that list the keys of all slots in order to delete them.
+//! - `list_move.rs`: the halves of `LMOVE`, for a single node.
 //! - `flush_mark.rs`: orders transactions with FLUSHALL.
 //!
 //! Most commands run in the partition of their keys, so their cost does not depend on the size of the values. A command
@@ -20,6 +21,7 @@
 
 pub mod excerpt;
 mod flush_mark;
+mod list_move;
 mod plan;
 mod replies;
 mod request;
@@ -27,6 +29,7 @@ pub mod reset;
 mod trial;
 
 pub use flush_mark::FlushMark;
+pub use list_move::ListMove;
 pub use plan::{Executor, Fragment, Plan};
 pub use replies::{Layout, WrittenKeys};
 pub use request::{Form, LockSet, Request, RequestWriter, Writer};

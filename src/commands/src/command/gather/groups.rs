@@ -10,6 +10,7 @@ pub(super) struct Groups {
     keys: Vec<u64>,
     /// Where each group begins in `keys`. Empty while each key is a group of its own.
     starts: Vec<u32>,
+    stays_separate: bool,
 }
 
 fn partition_of(key: u64) -> PartitionId {
@@ -20,11 +21,20 @@ impl Groups {
     /// One group for each of the arguments with these indices.
     pub fn new(indices: impl Iterator<Item = usize>, args: &[&[u8]], spread: Spread<'_>) -> Groups {
         let keys = indices.map(|at| u64::from(spread.partition(args[at]).0) << u32::BITS | at as u64);
-        Groups { keys: keys.collect(), starts: Vec::new() }
+        Groups { keys: keys.collect(), ..Groups::default() }
     }
 
-    /// Makes one group for each partition.
+    /// Makes each key a group of its own for good. Returns whether that has changed any group.
+    pub fn separate(&mut self) -> bool {
+        self.stays_separate = true;
+        (1..self.keys.len()).contains(&std::mem::take(&mut self.starts).len())
+    }
+
+    /// Makes one group for each partition, unless the keys have been separated.
     pub fn join(&mut self) {
+        if self.stays_separate {
+            return;
+        }
         self.keys.sort_unstable();
         let begins = |&at: &usize| at == 0 || partition_of(self.keys[at - 1]) != partition_of(self.keys[at]);
         self.starts = (0..self.keys.len()).filter(begins).map(|at| at as u32).collect();

@@ -91,6 +91,8 @@ pub struct Gather {
     groups: Groups,
     /// The keys, or the parts without keys, that have been submitted since the last time that no part was in progress.
     in_progress: usize,
+    /// See [`Gather::stop`].
+    is_stopped: bool,
 }
 
 #[derive(Debug)]
@@ -150,6 +152,7 @@ impl Gather {
             repeats: Repeats::default(),
             groups: Groups::default(),
             in_progress: 0,
+            is_stopped: false,
         }
     }
 
@@ -224,7 +227,7 @@ impl Gather {
     /// Makes a read of keys in `map` start from its first part, with one part for each partition. No part may be in progress. With
     /// `only_small`, the read copies no [large value](Gather::lacks_large_value).
     pub fn restart(&mut self, map: MapId, only_small: bool) {
-        (self.submitted, self.replied, self.repeats) = Default::default();
+        (self.submitted, self.replied, self.repeats, self.is_stopped) = Default::default();
         self.groups.join();
         match (&mut self.parts, self.spec.route) {
             (Parts::OfKeys(aggregate), Route::PerKey(how)) => {
@@ -233,6 +236,17 @@ impl Gather {
             (Parts::Copies(copies), _) => **copies = Copies::new(map, only_small),
             _ => {}
         }
+    }
+
+    /// Submits no further part of a read, which therefore has no result until it [restarts](Gather::restart).
+    pub fn stop(&mut self) {
+        self.is_stopped = true;
+    }
+
+    /// If a read has failed because the values of one partition do not fit into a message, drops that error and returns true. After a
+    /// [restart](Gather::restart), each key then has a part of its own.
+    pub fn separate_keys(&mut self) -> bool {
+        self.error.take_if(|error| error == crate::op::REPLY_TOO_LONG && self.groups.separate()).is_some()
     }
 
     /// Whether a read has no result, because it has left out a value that is not small.
@@ -353,6 +367,7 @@ impl Gather {
     /// The index after the last part that may be submitted now.
     fn submit_end(&self) -> u32 {
         match &self.parts {
+            _ if self.is_stopped => self.submitted,
             Parts::OfKeys(_) | Parts::Copies(_) => self.groups.len(),
             Parts::OfPartitions(_) => self.partitions.len() as u32,
             Parts::FirstValue { wave, .. } | Parts::Scan { wave, .. } => wave.first + wave.len() as u32,

@@ -6,6 +6,7 @@ use crate::partition::Partition;
 use crate::waiting::ReplyTo;
 use ringdove_commands::op::Op;
 use ringdove_core::key::KeyRef;
+use ringdove_store::EntryView;
 
 /// Whether this primary has the memory and the disk space for all of `write`.
 pub(crate) fn has_room(
@@ -47,6 +48,17 @@ pub(crate) fn admits(
         && !view.table.is_destroyed(key.map)
         && key.key.len() <= view.config.limits.key_bytes_max as usize
         && part.get(1).is_none_or(takes)
+}
+
+/// Passes the entry of a key that has been admitted to `read`, if the key exists.
+pub(crate) fn look<R>(
+    partition: &mut Partition,
+    lane: &mut LaneState,
+    key: KeyRef<'_>,
+    read: impl FnOnce(EntryView<'_>) -> R,
+) -> Option<R> {
+    let (primary, mut cx) = partition.as_primary(lane)?;
+    primary.with_keyspace(&mut cx, |keys| keys.look(key).map(read)).1
 }
 
 /// Runs a part that has been admitted, and stamps the partition with `now_us`.

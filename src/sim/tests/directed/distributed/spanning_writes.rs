@@ -103,7 +103,9 @@ fn a_write_that_needs_an_offline_partition_fails_alone_and_writes_nothing() {
         format!("MSET $a 3 {other} 3"),
     ];
     let clients = writes.map(|write| stage.cluster.send(node, &write));
+    let sent_us: u64 = stage.cluster.now().mono_us;
     let replies = clients.map(|client| stage.cluster.wait_last(client));
+    assert!(stage.cluster.now().mono_us - sent_us < EngineConfig::default().op_timeout_us + SECOND_US / 2);
     assert!(
         replies[..2].iter().all(|it| it.starts_with("-TRYAGAIN") || it.starts_with("-CLUSTERDOWN")),
         "{replies:?}"
@@ -199,6 +201,41 @@ fn a_single_node_writes_in_one_step_unless_a_part_would_fail() {
     assert!(cluster.ask(node, "RD.LOCK lock me 600000; MSET a 1 lock 1 b 1").starts_with("-WRONGTYPE"));
     assert!(cluster.ask(node, &format!("MSET a 1 {} 1", "k".repeat(70_000))).starts_with("-ERR"));
     assert_eq!(cluster.ask(node, "EXISTS a b"), ":0");
+}
+
+#[test]
+fn a_single_node_moves_an_item_in_one_step_unless_a_half_would_fail() {
+    let (mut cluster, node) = single(1, Mutation::default());
+    let moves = "RPUSH a 1 2 3; LMOVE a b LEFT RIGHT; RPOPLPUSH a b; LRANGE b 0 -1; LMOVE a b right right; \
+                 LMOVE a b LEFT LEFT; EXISTS a; LRANGE b 0 -1";
+    assert_eq!(
+        cluster.ask_all(node, moves).join(", "),
+        ":3, $1 1, $1 3, *2 $1 3 $1 1, $1 2, $-1, :0, *3 $1 3 $1 1 $1 2"
+    );
+    assert_eq!(transactions(&cluster), 0);
+    assert_eq!(cluster.ask(node, "SET a text"), "+OK");
+    for refused in ["LMOVE a b LEFT LEFT", "LMOVE b a LEFT LEFT", "LMOVE b c UP LEFT"] {
+        assert!(cluster.ask(node, refused).starts_with('-'), "{refused}");
+    }
+    let long = format!("LPUSH b {}; LMOVE b c LEFT LEFT; LLEN b", "i".repeat(70_000));
+    assert_eq!(cluster.ask_all(node, &long)[2], ":3");
+    assert_eq!(cluster.ask(node, "PEXPIRE b 1"), ":1");
+    cluster.run(2_000);
+    assert_eq!(cluster.ask_all(node, "LMOVE b c LEFT LEFT; LLEN c"), ["$-1", ":1"]);
+}
+
+/// The read finds its first key at once, and waits for the sync of the second.
+#[test]
+fn a_single_node_repeats_a_read_by_key_that_is_interrupted() {
+    let (mut cluster, node) = single(2, Mutation::default());
+    assert_eq!(cluster.ask(node, "MSET {t}a 1 {t}b 1"), "+OK");
+    cluster.disks.values_mut().for_each(|disk| disk.sync_takes_us = SECOND_US / 10);
+    cluster.send(node, "SET busy 1");
+    let reader = cluster.send(node, &format!("MGET {{t}}a busy {}{{t}}b", "x ".repeat(2_000)));
+    cluster.pass(1_000);
+    cluster.send(node, "MSET {t}a 2 {t}b 2");
+    let reply: String = cluster.wait_last(reader);
+    assert!(reply.starts_with("*2003 $1 2 $1 1 $-1") && reply.ends_with("$-1 $1 2"), "{reply}");
 }
 
 #[test]
