@@ -17,7 +17,8 @@ fn serving(flags: &[&str]) -> Process {
 fn a_script_works_after_a_backup_has_moved_its_keys_to_the_group_that_the_log_names() {
     let (_permit, directory) = (permit(), tempfile::tempdir().unwrap());
     let [backup, data] = ["backup", "data"].map(|name| directory.path().join(name).display().to_string());
-    let count = |node: &Process| node.connect().words("EVAL return#redis.call('keys','shop:*') 0").unwrap();
+    let script = "return redis.call('incrby', 'shop:count', #redis.call('keys', 'shop:*'))";
+    let count = |node: &Process| node.connect().call(&["EVAL", script, "0"]).unwrap();
     let status = |node: &Process| content(ringdove().args(["status", "--quic", &node.quic.to_string()]));
     let old: Process = serving(&[]);
     old.connect().words("MSET shop:1 a shop:2 b bull:1 c bull:2 d plain e").unwrap();

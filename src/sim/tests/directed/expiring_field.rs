@@ -8,7 +8,7 @@ use ringdove_sim::clock::Clock;
 use ringdove_sim::cluster::{Cluster, NodeSpec};
 use ringdove_sim::network::NetworkConfig;
 use ringdove_sim::random::Random;
-use ringdove_sim::testing::{Fixture, FrontEnd, SECOND_US, bytes_of, parsed, seeds_at_least, whole};
+use ringdove_sim::testing::{Fixture, FrontEnd, SECOND_US, bytes_of, parsed, seeds, whole};
 use std::collections::BTreeMap;
 
 const SETTINGS: ClusterSettings =
@@ -169,7 +169,7 @@ fn compared(cluster: &Cluster) -> (u64, u64) {
 
 #[test]
 fn fields_expire_whichever_node_is_the_primary() {
-    for seed in seeds_at_least(2, 0..6) {
+    for seed in seeds(0..6) {
         let mut run = started(seed, EngineConfig::default());
         for round in 0..4 {
             let oldest = run.cluster.live()[0];
