@@ -122,7 +122,8 @@ fn run<'p>(
         }
         out.truncate(start);
         if lane.notifications.is_some() {
-            // A single node publishes its keyspace events in the order of their commands, also across lanes.
+            // A single node publishes its keyspace events in the order of their commands, also across lanes. The flush may also serve a
+            // blocked client. That client only uses this key's slot, so it cannot disturb the other half of an LMOVE.
             let lane = engine.lanes.lane_of(id);
             lane.flush();
             engine.node.collect(&mut lane.state.outbox);
