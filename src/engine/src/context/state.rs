@@ -59,7 +59,7 @@ pub struct LaneState {
     restored: (u64, usize),
     /// True if no more memory can be freed for the current write, so it must run or fail now.
     pub(crate) has_freed_memory: bool,
-    /// True while a part of a write runs whose memory has been checked as a whole.
+    /// True while a part of a write in one step runs. The write has been checked as a whole, so the part is neither refused nor deferred.
     pub(crate) is_admitted: bool,
     pub(crate) stamps: super::Stamps,
     /// The missing keys that clients watch at the primaries here.

@@ -264,6 +264,7 @@ impl Partition {
             return Executed::NotNow(reason);
         }
         if op.spec.may_be_long(op.args)
+            && !cx.lane.is_admitted
             && cx.replica.steps_of(cx.lane, op, primary.followers.may_share(cx.lane))
                 > cx.lane.short_steps_max()
         {

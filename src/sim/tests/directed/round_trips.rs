@@ -47,7 +47,7 @@ const SHAPES: &[(&str, [u64; 2], Client, &str)] = &[
     ("MSET, MGET and DEL",            [8, 5],     Shared, "MSET 50*[@k# v] / MGET 50*[@k#] / DEL 50*[@k#]"),
     ("one MSET",                      [3, 2],     Shared, "MSET 10*[k# v]"),
     ("many MSETs and DELs",           [5, 2],     Shared, "20*[MSET a# v b# v c# v d# v e# v f# v; SET g# v; DEL h# i# j# k# l# m#;]"),
-    ("many MSETs of the same keys",   [6, 2],     Shared, "100*[MSET a v b v c v d v e v f v;]"),
+    ("many MSETs of the same keys",   [8, 2],     Shared, "100*[MSET a v b v c v d v e v f v;]"),
     ("MGETs of one key among writes", [2, 2],     Shared, "10*[MGET @s @s#; SET @k# v;]"),
     ("small reads after a large one", [2, 2],     Shared, "SET @page <500000> => GET @page / 200*[GET @k#;]"),
     ("SINTER and PFCOUNT",            [1, 1],     Shared, "10*[SADD @s# x; PFADD @h# x;] => 10*[SINTER @s @s#; PFCOUNT @h @h#;]"),

@@ -120,10 +120,16 @@ impl Primary {
         }
     }
 
+    /// Whether keys have been written whose waiting operations have not been retried yet.
+    #[inline(always)]
+    pub(super) fn has_unserved(&self) -> bool {
+        self.blocked.as_ref().is_some_and(|blocked| !blocked.written.is_empty())
+    }
+
     /// Retries the operations that wait for written keys, if there are any.
     #[inline(always)]
     pub(super) fn serve(&mut self, cx: &mut Context<'_>) {
-        if self.blocked.as_ref().is_some_and(|blocked| !blocked.written.is_empty()) {
+        if self.has_unserved() {
             self.serve_written(cx);
         }
     }

@@ -43,6 +43,8 @@ pub(crate) fn admits(
                 .is_none_or(|entry| !entry.value.kind().is_guarded())
     };
     !(cx.is_sealed || primary.has_subscribers() || primary.has_paused_script() || primary.freezer.is_frozen())
+        // A waiting pop could otherwise take the item of an LMOVE between its halves.
+        && !primary.has_unserved()
         && primary.obstacle_to_continuing(&cx, write).is_none()
         && primary.participant.locks().is_none_or(|locks| !locks.cover(key.key))
         && !view.table.is_destroyed(key.map)
