@@ -337,8 +337,8 @@ impl<K: Key + ?Sized, V, C: Caller, E: Codec<V>> Map<K, V, C, E> {
 
     /// Sets several keys atomically, each as [`set_with`](Self::set_with) does. Returns the number of keys written.
     ///
-    /// The keys are written one by one if they are more than 10,000 or have more than 16 MiB with their values, or if the cluster has the
-    /// setting `split-writes`. After an error, some of them may then have been written.
+    /// The keys are written one by one if there are more than 10,000, if keys and values exceed 16 MiB, or if the cluster has the
+    /// setting `split-writes`. After an error, some keys may then have been written.
     ///
     /// # Errors
     /// Returns an [`Error`] if the command fails. With an expiry or a condition, [`Error::WrongType`] concerns only the keys that hold

@@ -98,7 +98,7 @@ fn admit<'e>(
     one_step::admits(partition, lane, op, part, hash).then_some((partition, lane))
 }
 
-/// Runs the admitted parts of `op`. Each has a command, the partition and hash of its key, and that key with its value if it has one.
+/// Runs the admitted parts of `op`. Each part consists of a command, the key's partition and hash, and the key with an optional value.
 #[inline]
 fn run<'p>(
     engine: &mut Engine,

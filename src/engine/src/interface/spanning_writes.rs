@@ -105,7 +105,8 @@ pub(super) fn start_ready(engine: &mut Engine) {
     }
 }
 
-/// Drops a write that has waited for an outage after its client has gone, or else tries to run it in one step if it `may_run`.
+/// Drops a write that has waited for an outage after its client has gone. Otherwise, with `may_run`, tries to run the write in one step.
+/// Returns whether the write needs no transaction any more.
 fn end_at_once(engine: &mut Engine, write: &Write, may_run: bool) -> bool {
     let Some(opened) = write.op.encoded().open(&engine.table().places) else { return false };
     let (op, client, mut out) = (opened.as_op(), ReplyTo::Local(write.client), Vec::new());

@@ -51,7 +51,7 @@ enum Order {
     Routed,
     /// It follows the earlier operations of its connection, and may then stay in flight for long.
     Blocking,
-    /// It is a distributed transaction or one of its steps, whose connection has no other operation in progress on its keys.
+    /// The operation is a distributed transaction or a step of one. The connection has no other operation in progress on the same keys.
     Free,
 }
 

@@ -6,7 +6,7 @@ use ringdove_core::outcome::RequestId;
 use ringdove_core::resp::{Proto, ReplyWriter};
 use std::collections::BTreeMap;
 
-/// The replies to the parts of one write. Each part has one key. It replies `OK` or a number, unless it is the pop of an `LMOVE`.
+/// The replies to the parts of one write. Each part has one key, and replies `OK` or a number. The pop of an `LMOVE` replies with the item or null.
 #[derive(Debug)]
 pub(crate) struct Parts {
     client: RequestId,

@@ -2,7 +2,7 @@
 //!
 //! The node acts as a client of [`dedup`](ringdove_core::dedup). Writes that keep their order are numbered in the [`Window`] of
 //! their partition. A blocking command or a distributed transaction can stay in flight while any number of other writes
-//! pass it, so it takes one of the [`Slots`] instead, each of which counts as a client of its own.
+//! pass. Such an operation therefore takes one of the [`Slots`] instead, and each slot counts as a client of its own.
 //!
 //! Reads that a write may [need](super::lines) are numbered in a window of their own. When that window is full,
 //! reads get no numbers.

@@ -94,7 +94,7 @@ impl Claims {
             && spec.keys.of(args).any(is_claimed)
     }
 
-    /// Forgets all claims, once no command is pending.
+    /// Frees a large table of claims. No command may be pending.
     #[inline]
     pub fn clear(&mut self) {
         if self.latest.capacity() > IDLE_KEYS_MAX {

@@ -23,7 +23,7 @@ pub(crate) fn has_room(
     has_room
 }
 
-/// Whether one key of `write`, with its value if it has one, can neither fail nor wait here, apart from its memory.
+/// Whether `part`, a key of `write` with an optional value, can neither fail nor wait here. [`has_room`] checks the memory.
 #[inline]
 pub(crate) fn admits(
     partition: &mut Partition,
